@@ -79,15 +79,11 @@ func TestT3_LargeFailures(t *testing.T) {
 		t.Skip("starts six processes")
 	}
 	program, _ := os.Executable()
-	f, err := cluster.StartFleet(t.Context(), []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000})
-	if err != nil {
-		t.Fatal(err)
+	f := cluster.StartFleet(t, []string{program, part}, cluster.Layout{Holders: 8, Standbys: 4, Slots: 24, Others: 100, TermMs: 4000})
+	if moves := f.RestartServers(); moves != 0 {
+		t.Errorf("restart: %d slots moved", moves)
 	}
-	defer func() { _ = f.Stop() }()
-	if got, err := f.RestartServers(); err != nil || got.WrongMoves != 0 {
-		t.Errorf("restart: %+v, %v", got, err)
-	}
-	if got, err := f.CutPower(); err != nil || got.WrongMoves != 0 || got.Seconds > 29 {
-		t.Errorf("power cut: %+v, %v", got, err)
+	if took, wrongMoves := f.CutPower(); wrongMoves != 0 || took > 29*time.Second {
+		t.Errorf("power cut: took %s, with %d wrong moves", took, wrongMoves)
 	}
 }

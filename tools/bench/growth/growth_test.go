@@ -46,14 +46,8 @@ func TestWorkDoesNotGrow(t *testing.T) {
 // costsWith builds a history of so many leases. It returns the number of journal files, and the cost of each of reads.
 func costsWith(t *testing.T, leases int) (files int, costs []cost) {
 	t.Helper()
-	w, err := newWorld(t.TempDir(), 15_000)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = w.journal.Close() }()
-	if err := w.fill(t.Context(), leases); err != nil {
-		t.Fatal(err)
-	}
+	w := newWorld(t, 15_000)
+	w.fill(leases)
 	s := server.New(server.Default(), w, w.journal, nil, slog.New(slog.DiscardHandler))
 	defer s.Close()
 	for _, r := range reads {

@@ -1,8 +1,6 @@
 package growth
 
 import (
-	"context"
-	"errors"
 	"fmt"
 
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -27,7 +25,7 @@ const together = 16
 const usd = 1_000_000_000
 
 // prepare makes the parties.
-func (w *world) prepare() error {
+func (w *world) prepare() {
 	commands := []ledger.Command{&ledger.SetRate{NUSDPerJoule: 50_000_000}, &ledger.Mint{Amount: 1_000_000_000_000_000_000, Ref: "growth"}}
 	customer := func(name string) {
 		commands = append(commands, &ledger.CreateCustomer{Name: name, Namespace: name, PayIn: ledger.USD},
@@ -48,8 +46,7 @@ func (w *world) prepare() error {
 	for i := range hosts {
 		host(i+1, fmt.Sprint("host-", i))
 	}
-	_, err := w.apply(commands...)
-	return err
+	w.apply(commands...)
 }
 
 // running is an open lease, which has records.
@@ -70,45 +67,43 @@ func (r *running) record() ledger.Command {
 	return &ledger.UsageBatch{Host: r.host, Records: []ledger.Record{rec}}
 }
 
-func (w *world) record(leases []running) error {
+func (w *world) record(leases []running) {
 	batches := make([]ledger.Command, len(leases))
 	for i := range leases {
 		batches[i] = leases[i].record()
 	}
-	_, err := w.apply(batches...)
-	return err
+	w.apply(batches...)
 }
 
 // run opens leases, has each send two records, and closes them, or leaves them open.
-func (w *world) run(leases []*ledger.OpenLease, end bool) ([]running, error) {
+func (w *world) run(leases []*ledger.OpenLease, end bool) []running {
 	open := make([]ledger.Command, len(leases))
 	for i, c := range leases {
 		c.Group, c.Task, c.Invocation, c.Alloc = "group", "main", "i", fmt.Sprint("alloc-", w.seq, "-", i)
 		c.Resources = ledger.Resources{MilliCores: 2000, MemoryMiB: 64}
 		open[i] = c
 	}
-	ids, err := w.apply(open...)
-	if err != nil {
-		return nil, err
-	}
+	ids := w.apply(open...)
 	out := make([]running, len(ids))
 	for i, id := range ids {
 		host, _ := w.ledger.Host(leases[i].Host)
 		out[i] = running{id: ledger.LeaseID(id), host: host.ID}
 	}
-	if err := errors.Join(w.record(out), w.record(out)); err != nil || !end {
-		return out, err
+	w.record(out)
+	w.record(out)
+	if !end {
+		return out
 	}
 	closing := make([]ledger.Command, len(ids))
 	for i := range out {
 		closing[i] = &ledger.CloseLease{Lease: out[i].id, Reason: ledger.CloseFinished}
 	}
-	_, err = w.apply(closing...)
-	return out, err
+	w.apply(closing...)
+	return out
 }
 
 // begin creates the oldest leases, which the reads ask for, and returns those that stay open.
-func (w *world) begin() (steadily []running, err error) {
+func (w *world) begin() (steadily []running) {
 	for _, l := range []struct {
 		customer, job, host string
 		open                bool
@@ -117,26 +112,16 @@ func (w *world) begin() (steadily []running, err error) {
 		for i := range leases {
 			leases[i] = &ledger.OpenLease{Namespace: l.customer, Job: l.job, Host: l.host}
 		}
-		if steadily, err = w.run(leases, !l.open); err != nil {
-			return nil, err
-		}
+		steadily = w.run(leases, !l.open)
 	}
-	return steadily, nil
+	return steadily
 }
 
 // fill makes a history of so many leases.
-func (w *world) fill(ctx context.Context, to int) error {
-	if err := w.prepare(); err != nil {
-		return err
-	}
-	steadily, err := w.begin()
-	if err != nil {
-		return err
-	}
+func (w *world) fill(to int) {
+	w.prepare()
+	steadily := w.begin()
 	for n := int(w.ledger.LeaseCount()); n < to; n += together {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
 		leases := make([]*ledger.OpenLease, together)
 		for i := range leases {
 			customer := busy
@@ -145,13 +130,8 @@ func (w *world) fill(ctx context.Context, to int) error {
 			}
 			leases[i] = &ledger.OpenLease{Namespace: customer, Job: batch, Host: fmt.Sprint("host-", (n/together+i)%hosts)}
 		}
-		if _, err := w.run(leases, true); err != nil {
-			return err
-		}
-		if err := w.record(steadily); err != nil {
-			return err
-		}
+		w.run(leases, true)
+		w.record(steadily)
 	}
 	w.journal.Settle()
-	return nil
 }

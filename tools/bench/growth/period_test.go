@@ -19,21 +19,9 @@ func TestBillsOfPeriodsAreTheWhole(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		w, err := newWorld(t.TempDir(), 3000)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { _ = w.journal.Close() })
-		do := func(c ...ledger.Command) {
-			t.Helper()
-			if _, err := w.apply(c...); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := w.prepare(); err != nil {
-			t.Fatal(err)
-		}
-		do(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 1_000_000_000_000, Ref: "j"},
+		w := newWorld(t, 3000)
+		w.prepare()
+		w.apply(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: 1_000_000_000_000, Ref: "j"},
 			&ledger.CreateCustomer{Name: "in-joule", Namespace: "in-joule", PayIn: ledger.JOULE},
 			&ledger.Deposit{Customer: "in-joule", Currency: ledger.JOULE, Amount: 1_000_000_000_000, Ref: "j"})
 		bounds := []int64{int64(w.now)}
@@ -43,7 +31,7 @@ func TestBillsOfPeriodsAreTheWhole(t *testing.T) {
 			case 0:
 				w.now += 1_000_000 // the last proposed rate is stale
 			case 1:
-				do(&ledger.ProposeRate{NUSDPerJoule: 50_000_000 + ledger.NUSD(r.IntN(1000))})
+				w.apply(&ledger.ProposeRate{NUSDPerJoule: 50_000_000 + ledger.NUSD(r.IntN(1000))})
 			case 2:
 				bounds = append(bounds, int64(w.now)+r.Int64N(2000))
 			default:
@@ -51,9 +39,7 @@ func TestBillsOfPeriodsAreTheWhole(t *testing.T) {
 				for i := range leases {
 					leases[i] = &ledger.OpenLease{Namespace: []string{"in-joule", busy, "other-1"}[r.IntN(3)], Job: fmt.Sprint("job-", r.IntN(3)), Host: "host-1"}
 				}
-				if _, err := w.run(leases, r.IntN(4) > 0); err != nil {
-					t.Fatal(err)
-				}
+				w.run(leases, r.IntN(4) > 0)
 				if state, _ := w.ledger.RateState(); state.Paused != ledger.PauseNone {
 					late++
 				}
@@ -62,7 +48,7 @@ func TestBillsOfPeriodsAreTheWhole(t *testing.T) {
 		if late == 0 {
 			t.Errorf("seed %d: nothing ran while conversion was paused", seed)
 		}
-		do(&ledger.ProposeRate{NUSDPerJoule: 50_000_000})
+		w.apply(&ledger.ProposeRate{NUSDPerJoule: 50_000_000})
 		bounds = append(bounds, int64(w.now)+1)
 		slices.Sort(bounds)
 		bounds = slices.Compact(bounds)

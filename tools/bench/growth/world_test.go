@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/server"
@@ -16,6 +18,7 @@ import (
 // handlers read.
 type world struct {
 	server.Node // what no read asks for
+	t           *testing.T
 	journal     *journal.Journal
 	fs          *countedFS
 
@@ -28,18 +31,19 @@ type world struct {
 	buf    []byte
 }
 
-func newWorld(dir string, segment int64) (*world, error) {
-	w := &world{fs: &countedFS{FS: journal.OS}, ledger: ledger.New(), now: 1_763_800_000_000}
-	var err error
-	w.journal, err = journal.OpenSized(w.fs, dir, segment)
-	return w, err
+func newWorld(t *testing.T, segment int64) *world {
+	w := &world{t: t, fs: &countedFS{FS: journal.OS}, ledger: ledger.New(), now: 1_763_800_000_000}
+	w.journal = testkit.Must(journal.OpenSized(w.fs, t.TempDir(), segment))
+	t.Cleanup(func() { _ = w.journal.Close() })
+	return w
 }
 
 // stepMs is the time between two blocks.
 const stepMs = 60_000
 
 // apply applies commands as one block and returns the results' ids.
-func (w *world) apply(commands ...ledger.Command) ([]uint64, error) {
+func (w *world) apply(commands ...ledger.Command) []uint64 {
+	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.now += stepMs
@@ -54,11 +58,11 @@ func (w *world) apply(commands ...ledger.Command) ([]uint64, error) {
 		}
 		res := w.ledger.Apply(w.now, &env)
 		if res.Code != ledger.CodeOK {
-			return nil, fmt.Errorf("%T: %w", c, res.Err())
+			w.t.Fatalf("%T: %v", c, res.Err())
 		}
 		for _, r := range res.Records {
 			if r.Status != ledger.RecordAccepted {
-				return nil, fmt.Errorf("a record was not accepted: %+v", r)
+				w.t.Fatalf("a record was not accepted: %+v", r)
 			}
 		}
 		res.Records = append([]ledger.RecordResult(nil), res.Records...)
@@ -67,7 +71,8 @@ func (w *world) apply(commands ...ledger.Command) ([]uint64, error) {
 	b.Time, b.Entries = w.ledger.Now(), w.ledger.TakeEntries()
 	w.buf = wire.AppendBlock(w.buf[:0], w.digest, &b)
 	w.digest = b.Digest
-	return ids, w.journal.Append(w.buf, &b)
+	testkit.NoError(w.t, w.journal.Append(w.buf, &b))
+	return ids
 }
 
 // Read implements server.Node.
