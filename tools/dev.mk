@@ -186,7 +186,7 @@ sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, at lea
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) $(GO) test -v -count=1 -timeout 0 -run TestSimulation ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak
-soak: $(TOOLS)/gotest ## run three servers for a month of virtual time: build/soak/soak.svg and soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
+soak: $(TOOLS)/gotest ## run three servers for a month of virtual time: build/soak/soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json
 	$(GOTEST) -v -count=1 -cpu 1 -timeout 0 -run TestSoak ./tools/sim -args -soak $(CURDIR)/build/soak -days $(or $(DAYS),31) -tasks $(or $(TASKS),2) -length $(or $(LENGTH),0) -leases $(or $(LEASES),10000)
 
 .PHONY: sim-failover

@@ -13,7 +13,6 @@ import (
 var (
 	faultCount = flag.Int("faults", 20, "how many faults TestTortureFailover makes")
 	faultsSeed = flag.Int64("faults-seed", -1, "which ones; 0: other ones each time; -1: JOULE_TEST_SEED")
-	faultsOnly = flag.String("faults-only", "", "only faults of this `kind`, one at a time, such as \"leader killed\"")
 
 	faultsDatabase = flag.Bool("faults-database", false, "run PostgreSQL beside the pools")
 	faultsOut      = flag.String("faults-out", "", "keep its report, record and logs in this `directory`")
@@ -23,7 +22,7 @@ var (
 // servers are broken at random, by the word of the tasks themselves.
 func TestTortureFailover(t *testing.T) {
 	p := programsOrSkip(t)
-	o := pooltorture.Options{Faults: *faultCount, Seed: uint64(*faultsSeed), Only: *faultsOnly, Database: *faultsDatabase, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
+	o := pooltorture.Options{Faults: *faultCount, Seed: uint64(*faultsSeed), Database: *faultsDatabase, Out: *faultsOut, Programs: p, Log: t.Output(), Beater: testProgram(t, "beater")}
 	if *faultsSeed < 0 {
 		o.Seed = testseed.Get(t)
 	}

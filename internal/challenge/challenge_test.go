@@ -23,14 +23,6 @@ func TestKnownAnswers(t *testing.T) {
 	}
 }
 
-// BenchmarkUnit gives this machine's speed: the reference core needs UnitTime.
-func BenchmarkUnit(b *testing.B) {
-	chains := NewChains(Seed{1}, 1)
-	for b.Loop() {
-		chains.segment(0, 0, 0)
-	}
-}
-
 // BenchmarkWalk compares a visit to a block that is in memory with one to a block that must be made again.
 func BenchmarkWalk(b *testing.B) {
 	block := make([]byte, BlockBytes)

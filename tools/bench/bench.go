@@ -23,11 +23,12 @@ import (
 )
 
 type config struct {
-	leases, rounds int
-	each           time.Duration // of one measurement
-	expect         int           // records per second that the prepared batches last for
-	seals          bool
-	out            string
+	leases int
+	rounds int           // measurements of each batch size; the figures are medians
+	each   time.Duration // of one measurement
+	expect int           // records per second that the prepared batches last for
+	seals  bool
+	out    string
 }
 
 // batches are the numbers of records in a batch, by the suffix of their figures' names.
@@ -58,13 +59,11 @@ func Main(ctx context.Context, args []string, in io.Reader, out, errw io.Writer)
 }
 
 func parse(args []string, errw io.Writer) (config, error) {
-	cfg := config{expect: 500_000}
+	cfg := config{rounds: 3, each: 10 * time.Second, expect: 500_000}
 	fs := flag.NewFlagSet("joule-bench", flag.ContinueOnError)
 	fs.SetOutput(errw)
 	quick := fs.Bool("quick", false, "run for a few seconds; the figures mean nothing")
 	fs.IntVar(&cfg.leases, "leases", 1_000_000, "open leases")
-	fs.IntVar(&cfg.rounds, "rounds", 3, "measurements of each batch size; the figures are medians")
-	fs.DurationVar(&cfg.each, "each", 10*time.Second, "length of one measurement")
 	fs.BoolVar(&cfg.seals, "seals", false, "the servers also derive the log of receipts")
 	fs.StringVar(&cfg.out, "out", "build/bench.json", "where the report goes")
 	if err := fs.Parse(args); err != nil {
@@ -78,10 +77,6 @@ func parse(args []string, errw io.Writer) (config, error) {
 		return cfg, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	case cfg.leases < 1000:
 		return cfg, fmt.Errorf("leases: want at least 1000, got %d", cfg.leases)
-	case cfg.rounds < 1:
-		return cfg, fmt.Errorf("rounds: want at least 1, got %d", cfg.rounds)
-	case cfg.each < 100*time.Millisecond:
-		return cfg, fmt.Errorf("each: want at least 100ms, got %s", cfg.each)
 	}
 	return cfg, nil
 }

@@ -52,8 +52,6 @@ func TestQuick(t *testing.T) {
 func TestFaultsOfFlags(t *testing.T) {
 	for _, tc := range []struct{ args, want string }{
 		{"-leases 10", "leases: want at least 1000, got 10"},
-		{"-each 1ms", "each: want at least 100ms, got 1ms"},
-		{"-rounds -1", "rounds: want at least 1, got -1"},
 		{"more", `unexpected argument "more"`},
 	} {
 		var out, errw bytes.Buffer

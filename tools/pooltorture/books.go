@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/demo"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/tools/pooltorture/check"
 )
@@ -27,7 +28,7 @@ func (r *run) exportLedger(ctx context.Context) error {
 			return fmt.Errorf("stop job %s: %w", p.Name, err)
 		}
 	}
-	for end := time.Now().Add(closeMax); time.Now().Before(end); pause(ctx, 200*time.Millisecond) {
+	for end := time.Now().Add(closeMax); time.Now().Before(end); demo.Sleep(ctx, 200*time.Millisecond) {
 		resp, err := r.cluster.API.ListLeases(ctx, &joulev1.ListLeasesRequest{Customer: customer, OpenOnly: true})
 		if err == nil && len(resp.Leases) == 0 {
 			break

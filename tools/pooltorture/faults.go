@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/driver/hostapi"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/tools/pooltorture/beat"
@@ -70,7 +71,7 @@ type plan struct {
 	after        time.Duration // to the next fault
 }
 
-func newPlan(rng *rand.Rand, n int, kinds []kind) plan {
+func newPlan(rng *rand.Rand, n int) plan {
 	sum := 0
 	for _, k := range kinds {
 		sum += k.weight
@@ -135,7 +136,7 @@ func power(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	if err := h.PowerOff(); err != nil {
 		return err
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	return h.Agent.Start()
 }
 
@@ -146,7 +147,7 @@ func cut(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	for _, t := range hit {
 		t.link().Set(p.way == 2, p.way == 1)
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	for _, t := range hit {
 		t.link().Set(true, true)
 	}
@@ -155,7 +156,7 @@ func cut(ctx context.Context, _ *run, p *plan, hit []*target) error {
 
 func delay(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	hit[0].link().Delay(time.Duration(20+100*p.way) * time.Millisecond)
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	hit[0].link().Delay(0)
 	return nil
 }
@@ -168,7 +169,7 @@ func hang(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	if err := kill(pid, syscall.SIGSTOP); err != nil {
 		return err
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	return kill(pid, syscall.SIGCONT)
 }
 
@@ -177,9 +178,9 @@ func starve(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	pid, err := hit[0].hostdPid(ctx)
 	for end := clock() + p.span; err == nil && clock() < end; {
 		err = kill(pid, syscall.SIGSTOP)
-		pause(ctx, 80*time.Millisecond)
+		demo.Sleep(ctx, 80*time.Millisecond)
 		err = errors.Join(err, kill(pid, syscall.SIGCONT))
-		pause(ctx, 20*time.Millisecond)
+		demo.Sleep(ctx, 20*time.Millisecond)
 	}
 	return err
 }
@@ -199,7 +200,7 @@ func killAgent(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	if err := hit[0].host.Agent.Kill(); err != nil {
 		return err
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	return hit[0].host.Agent.Start()
 }
 
@@ -253,7 +254,7 @@ func unready(ctx context.Context, r *run, p *plan, hit []*target) error {
 	if err := os.WriteFile(path, nil, 0o644); err != nil {
 		return err
 	}
-	pause(ctx, unreadyAfter+p.span)
+	demo.Sleep(ctx, unreadyAfter+p.span)
 	return os.Remove(path)
 }
 
@@ -261,7 +262,7 @@ func killServers(ctx context.Context, _ *run, p *plan, hit []*target) (err error
 	for _, t := range hit {
 		err = errors.Join(err, t.server.Kill())
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	for _, t := range hit {
 		err = errors.Join(err, t.server.Start())
 	}
@@ -272,7 +273,7 @@ func stopServer(ctx context.Context, _ *run, p *plan, hit []*target) error {
 	if err := hit[0].server.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	pause(ctx, p.span)
+	demo.Sleep(ctx, p.span)
 	return hit[0].server.Signal(syscall.SIGCONT)
 }
 

@@ -12,7 +12,7 @@ func TestPlansOfASeed(t *testing.T) {
 	plans := func(seed uint64) (all []plan) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		for n := range 1000 {
-			all = append(all, newPlan(rng, n+1, kinds))
+			all = append(all, newPlan(rng, n+1))
 		}
 		return all
 	}

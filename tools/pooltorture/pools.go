@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/demo"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/tools/pooltorture/check"
 )
@@ -72,7 +73,7 @@ func (r *run) awaitPools(ctx context.Context) error {
 			if err == nil && int(resp.Pool.Held) == p.Active && int(resp.Pool.Ready) == standbys {
 				break
 			}
-			pause(ctx, 200*time.Millisecond)
+			demo.Sleep(ctx, 200*time.Millisecond)
 			if ctx.Err() != nil {
 				return fmt.Errorf("pool %s isn't whole: %w; %s%s", p.Name, errors.Join(ctx.Err(), err), members(resp), r.allocations(p.Name))
 			}

@@ -9,12 +9,12 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/tools/pooltorture/check"
@@ -24,7 +24,6 @@ import (
 type Options struct {
 	Faults   int
 	Seed     uint64
-	Only     string // faults of this kind alone, one at a time; "": of all
 	Out      string // directory for the report, the record and the processes' logs; it is made anew
 	Beater   string // the program that the tasks run
 	Database bool   // jobs/postgres.nomad.hcl runs too, and is written to
@@ -49,16 +48,15 @@ type Report struct {
 }
 
 const (
-	hostCount        = 5
-	startMax         = 3 * time.Minute
-	overlapMin       = 2  // the limit on simultaneous faults starts here,
-	overlapMax       = 5  // grows to this, and starts over
-	recoverEvery     = 25 // after this many faults the pools must recover
-	betweenMax       = 1200 * time.Millisecond
-	recoveryMax      = 3 * time.Minute // how long recovery may take
-	stuckAfter       = 45 * time.Second
-	singleFaultPause = 6 * time.Second // between faults that come one at a time
-	closeMax         = time.Minute     // for the leases to close in the end
+	hostCount    = 5
+	startMax     = 3 * time.Minute
+	overlapMin   = 2  // the limit on simultaneous faults starts here,
+	overlapMax   = 5  // grows to this, and starts over
+	recoverEvery = 25 // after this many faults the pools must recover
+	betweenMax   = 1200 * time.Millisecond
+	recoveryMax  = 3 * time.Minute // how long recovery may take
+	stuckAfter   = 45 * time.Second
+	closeMax     = time.Minute // for the leases to close in the end
 )
 
 type run struct {
@@ -165,14 +163,7 @@ func (r *run) start(ctx context.Context, dir string) (err error) {
 
 // breakAll injects all faults, and waits for the pools to recover at intervals.
 func (r *run) breakAll(ctx context.Context) error {
-	rng, some, every := rand.New(rand.NewPCG(r.Seed, 0)), kinds, recoverEvery
-	if r.Only != "" {
-		every = 1
-		some = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return k.name != r.Only })
-		if len(some) == 0 {
-			return fmt.Errorf("no fault is called %q", r.Only)
-		}
-	}
+	rng := rand.New(rand.NewPCG(r.Seed, 0))
 	// Settlement moves no slot for a while when several hosts are silent at once (T3). So the overlap varies:
 	// a small one causes more failovers, a large one harder cases.
 	overlap := overlapMin
@@ -180,7 +171,7 @@ func (r *run) breakAll(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for n := range r.Faults {
-		p := newPlan(rng, n+1, some)
+		p := newPlan(rng, n+1)
 		select {
 		case room <- struct{}{}:
 		case <-ctx.Done():
@@ -197,8 +188,8 @@ func (r *run) breakAll(ctx context.Context) error {
 			<-taken
 			r.logf("%s; %s", what, r.moves(ctx))
 		})
-		pause(ctx, p.after)
-		if (n+1)%every == 0 || n+1 == r.Faults {
+		demo.Sleep(ctx, p.after)
+		if (n+1)%recoverEvery == 0 || n+1 == r.Faults {
 			wg.Wait()
 			if err := r.awaitRecovery(ctx); err != nil {
 				return err
@@ -229,9 +220,6 @@ func (r *run) awaitRecovery(ctx context.Context) error {
 		return fmt.Errorf("everything was mended %v ago: %w", time.Since(began).Round(time.Second), err)
 	}
 	r.logf("everything is back after %.1f s", time.Since(began).Seconds())
-	if r.Only != "" {
-		pause(ctx, singleFaultPause) // lets a restarted server catch up
-	}
 	return nil
 }
 
@@ -243,13 +231,6 @@ func clock() time.Duration {
 	var t unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &t) // cannot fail for this clock
 	return time.Duration(t.Nano())
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
 }
 
 func writeJSON(path string, v any) error {

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
@@ -63,7 +64,7 @@ func (t *target) awaitHostd(ctx context.Context, oldPid int) error {
 		if err == nil && pid != oldPid {
 			return nil
 		}
-		pause(ctx, 20*time.Millisecond)
+		demo.Sleep(ctx, 20*time.Millisecond)
 		if ctx.Err() != nil {
 			return errors.Join(errors.New("its hostd isn't there again"), err)
 		}
@@ -110,7 +111,7 @@ func (r *run) reserveTargets(ctx context.Context, p *plan) ([]*target, error) {
 			return free, nil
 		}
 		r.mu.Unlock()
-		pause(ctx, 20*time.Millisecond)
+		demo.Sleep(ctx, 20*time.Millisecond)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}

@@ -83,18 +83,16 @@ func quantile(values []float64, q float64) float64 {
 	return slices.Sorted(slices.Values(values))[int(q*float64(len(values)-1))]
 }
 
-// publish writes the samples and their plots, and compares the last quarter with the second:
+// publish writes the samples, and compares the last quarter with the second:
 // in the first, leases are young and nothing has moved yet.
 func (s *soak) publish() {
-	const width, height, growthMax = 320, 170, 1.25
+	const growthMax = 1.25
 	count := len(s.samples)
 	days := float64(time.Duration(count)*soakRound) / float64(day)
 	rows := []string{"day"}
 	for i := range count {
 		rows = append(rows, fmt.Sprint(days*float64(i+1)/float64(count)))
 	}
-	svg := fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+
-		`<rect width="100%%" height="100%%" fill="white"/>`, 3*width, (len(curves)+2)/3*height)
 	s.t.Logf("%-28s %12s %12s %18s", "median of the", "2nd quarter", "4th quarter", "each day and task")
 	for c, curve := range curves {
 		var values []float64
@@ -103,7 +101,6 @@ func (s *soak) publish() {
 			values = append(values, one[c])
 			rows[i+1] += fmt.Sprintf(",%.3f", one[c])
 		}
-		svg = fmt.Appendf(svg, "\n"+`<g transform="translate(%d %d)">%s</g>`, c%3*width+50, c/3*height+30, plot(curve.name, values, days))
 		if count < 4 {
 			continue
 		}
@@ -113,18 +110,5 @@ func (s *soak) publish() {
 			s.t.Errorf("%s has grown by more than a quarter", curve.name)
 		}
 	}
-	s.must(os.WriteFile(filepath.Join(*soakOut, "soak.svg"), append(svg, "</svg>\n"...), 0o644),
-		os.WriteFile(filepath.Join(*soakOut, "soak.csv"), []byte(strings.Join(rows, "\n")+"\n"), 0o644))
-}
-
-// plot draws one curve, from zero up, in 250 by 110 pixels.
-func plot(title string, values []float64, days float64) string {
-	top := max(slices.Max(values), 0.001)
-	var points []byte
-	for i, v := range values {
-		points = fmt.Appendf(points, "%.1f,%.1f ", 250*float64(i+1)/float64(len(values)), 110*(1-v/top))
-	}
-	return fmt.Sprintf(`<text y="-10" font-weight="bold">%s</text><path d="M0 0V110H250" fill="none" stroke="gray"/>`+
-		`<g text-anchor="end"><text x="-4" y="5">%.3g</text><text x="-4" y="112">0</text><text x="250" y="124">day %g</text></g>`+
-		`<polyline points="%s" fill="none" stroke="steelblue" stroke-width="1.5"/>`, title, top, days, points)
+	s.must(os.WriteFile(filepath.Join(*soakOut, "soak.csv"), []byte(strings.Join(rows, "\n")+"\n"), 0o644))
 }

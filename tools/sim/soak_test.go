@@ -28,7 +28,7 @@ import (
 )
 
 var (
-	soakOut   = flag.String("soak", "", "run the soak, and write its plots and samples into this directory")
+	soakOut   = flag.String("soak", "", "run the soak, and write its samples into this directory")
 	soakDays  = flag.Int("days", 31, "of the soak")
 	soakTasks = flag.Int("tasks", 2, "long tasks of the soak, each on a host of its own")
 

@@ -30,6 +30,9 @@ var jobFile []byte
 const (
 	job    = "wan"
 	domain = "joule.test"
+
+	roundTrip = 150 * time.Millisecond // between each host and the servers and gateway
+	loss      = 0.01                   // of the packets, in each direction of each delayed line
 )
 
 // groups are the job's task groups, named after their fences.
@@ -37,18 +40,14 @@ var groups = []string{"continue", "strict"}
 
 type options struct {
 	demo.Options
-	roundTrip    time.Duration
 	serversApart time.Duration
-	lossPercent  float64
 	quiet        time.Duration
 	failoverMax  time.Duration
 }
 
 func main() {
 	var o options
-	flag.DurationVar(&o.roundTrip, "round-trip", 150*time.Millisecond, "between each host and the servers and gateway")
 	flag.DurationVar(&o.serversApart, "servers-apart", 0, "round trip between the servers")
-	flag.Float64Var(&o.lossPercent, "loss", 1, "percent of the packets that are lost, in each direction of each delayed line")
 	flag.DurationVar(&o.quiet, "time", 30*time.Minute, "for how long nothing is broken")
 	flag.IntVar(&o.Failovers, "failovers", 20, "how many hosts are cut off after that")
 	flag.DurationVar(&o.failoverMax, "failover-max", 1500*time.Millisecond, "the longest time until a standby runs")
@@ -64,18 +63,6 @@ func main() {
 	}
 }
 
-func (o *options) validate() error {
-	switch {
-	case o.roundTrip < 0 || o.roundTrip > time.Second:
-		return fmt.Errorf("-round-trip: want 0s to 1s, got %s", o.roundTrip)
-	case o.serversApart < 0 || o.serversApart > time.Second:
-		return fmt.Errorf("-servers-apart: want 0s to 1s, got %s", o.serversApart)
-	case !(o.lossPercent >= 0 && o.lossPercent <= 20):
-		return fmt.Errorf("-loss: want 0 to 20, got %v", o.lossPercent)
-	}
-	return nil
-}
-
 // scenario is a running cluster with its lines.
 type scenario struct {
 	demo.Scenario
@@ -84,8 +71,8 @@ type scenario struct {
 }
 
 func run(ctx context.Context, o options) (err error) {
-	if err := o.validate(); err != nil {
-		return err
+	if o.serversApart < 0 || o.serversApart > time.Second {
+		return fmt.Errorf("-servers-apart: want 0s to 1s, got %s", o.serversApart)
 	}
 	if err := o.Prepare(); err != nil {
 		return err
@@ -149,9 +136,8 @@ func (s *scenario) startPools(ctx context.Context, program string) error {
 }
 
 func (s *scenario) openLines(ctx context.Context) error {
-	loss := s.opts.lossPercent / 100
 	for _, h := range s.Cluster.Hosts {
-		l, err := wan.Open(h.Agent.Pid(), nil, s.opts.roundTrip, loss)
+		l, err := wan.Open(h.Agent.Pid(), nil, roundTrip, loss)
 		if err != nil {
 			return err
 		}

@@ -45,7 +45,7 @@ const (
 
 func (s *scenario) measure(ctx context.Context) error {
 	demo.Sleep(ctx, demo.ServerWarmUp) // the hosts measure their new lines meanwhile
-	r := &report{RoundTripMs: demo.Ms(s.opts.roundTrip), ServersApartMs: demo.Ms(s.opts.serversApart), QuietSeconds: s.opts.quiet.Seconds()}
+	r := &report{RoundTripMs: demo.Ms(roundTrip), ServersApartMs: demo.Ms(s.opts.serversApart), QuietSeconds: s.opts.quiet.Seconds()}
 	if err := s.measureQuiet(ctx, r); err != nil {
 		return err
 	}
