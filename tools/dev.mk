@@ -279,7 +279,7 @@ bench-market: build tools ## place jobs on 100 and 1,000 simulated hosts, beside
 
 .PHONY: bench-region
 bench-region: build tools ## run jobs on 1,000, 4,500 and 10,000 simulated hosts, with real Nomad and settlement servers: build/bench-region.json (ARGS="-region-hosts 100")
-	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -region-hosts 1000,4500,10000 -region-one-server 4500 -region-heartbeat 4s -region-jobs 500 -figures $(CURDIR)/build/bench-region.json $(ARGS)
+	$(GO) test -v -count=1 -timeout 60m -run TestBenchRegion ./cli/e2e -args -region-hosts 1000,4500,10000 -region-heartbeat 4s -region-jobs 500 -figures $(CURDIR)/build/bench-region.json $(ARGS)
 
 .PHONY: bench-map
 bench-map: build tools ## map 100,000 inputs while hosts are killed, beside a parameterized Nomad job; the cost of checks and of unequal hosts: build/bench-map*.json (ARGS="-map-inputs 20000"); needs root

@@ -22,9 +22,8 @@ import (
 )
 
 var (
-	regionHosts     = flag.String("region-hosts", "20", "the numbers of hosts that TestBenchRegion measures")
-	regionJobs      = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
-	regionOneServer = flag.Int("region-one-server", 0, "up to so many hosts get one settlement server, and more get three")
+	regionHosts = flag.String("region-hosts", "20", "the numbers of hosts that TestBenchRegion measures")
+	regionJobs  = flag.Int("region-jobs", 20, "how many jobs it submits at once; its other phases are in proportion")
 	// Heartbeats cost less on a busy machine than on an idle one, so their cost can only roughly be subtracted
 	// from that of the tasks. Fewer heartbeats make that error smaller.
 	regionHeartbeat = flag.Duration("region-heartbeat", time.Second, "the interval of the hosts' heartbeats, below 5s")
@@ -33,7 +32,8 @@ var (
 const (
 	recordsPerTask = 5 // one every 2 s
 	submitters     = 4 // jobs that are being submitted at once
-	// hostsPerSimulator keeps a process below 20,000 open files.
+	// These two keep each process below 20,000 open files.
+	oneServerHostsMax = 4500
 	hostsPerSimulator = 5000
 )
 
@@ -59,7 +59,7 @@ func newRegion(t *testing.T, servers int) *region {
 	f := ownCluster(t, devcluster.Config{Servers: servers, HeartbeatGrace: 5 * time.Minute, ServerExtra: limits + unlisted})
 	all := f.cluster.Servers
 	leader := slices.Index(all, f.leader(t))
-	all[0], all[leader] = all[leader], all[0] // customers use the first server, which must hear the hosts
+	all[0], all[leader] = all[leader], all[0] // customers use the first server, which must be connected to the hosts
 	r := &region{stranger: invite(t, f, "shopper", "100000"), submitted: map[string]time.Time{}}
 	r.front = f.front(t, r.token)
 	return r
@@ -308,7 +308,7 @@ func TestBenchRegion(t *testing.T) {
 	for _, hosts := range numbers(t, *regionHosts) {
 		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
 			servers := 3
-			if hosts <= *regionOneServer {
+			if hosts <= oneServerHostsMax {
 				servers = 1
 			}
 			figures := newRegion(t, servers).measure(hosts)

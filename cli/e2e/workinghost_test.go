@@ -58,9 +58,10 @@ func (h *workingHost) Settled(outcomes []session.Outcome) error {
 	defer h.mu.Unlock()
 	for _, o := range outcomes {
 		h.records = slices.DeleteFunc(h.records, func(r wire.Record) bool { return r.Lease == o.Lease && r.Seq == o.Seq })
-		if o.Status == joulev1.RecordStatus_RECORD_STATUS_ACCEPTED {
+		switch o.Status { // a record is sent again if its session has broken
+		case joulev1.RecordStatus_RECORD_STATUS_ACCEPTED, joulev1.RecordStatus_RECORD_STATUS_REPEAT, joulev1.RecordStatus_RECORD_STATUS_OLD:
 			h.simulator.emit(hostEvent{Settled: true})
-		} else {
+		default:
 			h.simulator.emit(hostEvent{Failure: fmt.Sprint("a record is ", o.Status)})
 		}
 	}

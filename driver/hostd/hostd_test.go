@@ -178,7 +178,11 @@ func TestHangingVolume(t *testing.T) {
 		_, err := r.client.Start(ctx, stuck)
 		given <- err
 	}()
-	<-hangs
+	select {
+	case <-hangs:
+	case err := <-given:
+		t.Fatalf("the start ended before it reached its volume: %v", err)
+	}
 	beats, _ := r.srv.Lease(running.ID)
 	r.await("heartbeats and records", func() bool {
 		l, _ := r.srv.Lease(running.ID)

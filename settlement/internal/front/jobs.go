@@ -111,11 +111,8 @@ func register(r *request) error {
 	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
 		return err
 	}
-	id := nomad.JobID{Namespace: r.customer.Namespace, ID: *req.Job.ID}
-	if r.Tenants.State.Job(id) != nil { // admit has brought the mirror up to date
-		if err := r.guardChange(id.ID, req.Job); err != nil {
-			return err
-		}
+	if err := r.guardChange(*req.Job.ID, req.Job); err != nil {
+		return err
 	}
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
 	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route

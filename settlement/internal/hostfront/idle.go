@@ -13,20 +13,22 @@ const (
 	// holdMax is the longest time for which an answer is held back.
 	holdMax = 2 * time.Minute
 	// mirrorAgeMax is how old the mirror may be during a hold. It is checked at that interval, so a
-	// mirror that has stalled delays a task by twice this time at most.
+	// mirror that has stalled delays a task by twice this time at most. Package reliability syncs
+	// the mirror every two or three seconds.
 	mirrorAgeMax = 5 * time.Second
 )
 
 // Mirror is what the front needs of nomadstate.Mirror.
 type Mirror interface {
 	NextAllocationChange(node string) <-chan struct{}
+	IsIdle(node string) bool
 	SyncedAt() time.Time
 }
 
 // getClientAllocs lists a node's allocations, and holds back an empty list that follows an empty one.
 func (l *Link) getClientAllocs(request object) (object, error) {
-	mirror := l.front.nomad.Mirror
-	changed := mirror.NextAllocationChange(text(request["NodeID"])) // before the query, so that no event is missed
+	mirror, node := l.front.nomad.Mirror, text(request["NodeID"])
+	changed := mirror.NextAllocationChange(node) // before the query, so that no event is missed
 	if reply, err := l.catchUpAfterRestore(request); reply != nil || err != nil {
 		return reply, err
 	}
@@ -37,13 +39,16 @@ func (l *Link) getClientAllocs(request object) (object, error) {
 	empty := len(child(reply["Allocs"])) == 0
 	wasEmpty := l.hadNoAllocs.Swap(empty)
 	if empty && wasEmpty && changed != nil {
-		hold(l.ctx, mirror, changed)
+		hold(l.ctx, mirror, node, changed)
 	}
 	return reply, nil
 }
 
 // hold waits until changed is closed, or until the mirror is too old to show such a change.
-func hold(ctx context.Context, mirror Mirror, changed <-chan struct{}) {
+func hold(ctx context.Context, mirror Mirror, node string, changed <-chan struct{}) {
+	if !mirror.IsIdle(node) { // the answer is from a Nomad server that lags behind
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, holdMax/2+rand.N(holdMax/2))
 	defer cancel()
 	for {

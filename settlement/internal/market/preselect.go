@@ -2,6 +2,7 @@ package market
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -36,7 +37,7 @@ type priceRow struct {
 	host         string
 	prices       dimension.Prices
 	standbyShare float64
-	penalty      float64
+	penalty      float64 // infinite: the host gets no lease
 	speed        float64 // 0: not measured
 }
 
@@ -66,6 +67,10 @@ func (m *Market) priceRowOf(l *ledger.Ledger, node *nomad.Node) priceRow {
 	host, _ := l.Host(node.Host)
 	record, _ := l.HostRecord(host.ID)
 	row := priceRow{host: node.Host, prices: host.Offer.With(host.ExtraOffer), standbyShare: float64(host.StandbyPercent) / 100}
+	if !host.HasOffer || host.Retired || record.Quarantine == ledger.Quarantined || !m.Online(host.ID) {
+		row.penalty = math.Inf(1)
+		return row
+	}
 	row.penalty, _ = m.penalty(node, &record, l.Now())
 	if record.MeasuredAt != 0 {
 		row.speed = speedOf(&record)
@@ -74,8 +79,9 @@ func (m *Market) priceRowOf(l *ledger.Ledger, node *nomad.Node) priceRow {
 }
 
 type floor struct {
-	cost float64
-	row  int
+	cost     float64
+	row      int
+	aboveCap bool // the job's price cap rules the host out
 }
 
 // floors returns the floors of a group without GPUs, lowest first. They must never be above Quote.Cost.
@@ -91,7 +97,7 @@ func (p *priceList) floors(need *nomad.Need) []floor {
 			price += terms.Sum()
 		}
 		mean := price * (active + standby*row.standbyShare) / (active + standby)
-		floors[i] = floor{max(mean, 1) * row.penalty / cmp.Or(row.speed, p.assumedSpeed), i}
+		floors[i] = floor{cost: max(mean, 1) * row.penalty / cmp.Or(row.speed, p.assumedSpeed), row: i, aboveCap: !need.Cap.Allows(price, 0)}
 	}
 	slices.SortFunc(floors, func(a, b floor) int { return cmp.Compare(a.cost, b.cost) })
 	return floors
@@ -99,9 +105,9 @@ func (p *priceList) floors(need *nomad.Need) []floor {
 
 // cheapest returns count nodes with room and the lowest floors, and the lowest floor of the other nodes.
 // It returns no nodes if too few have room, or if the list is of other nodes.
-func (p *priceList) cheapest(need *nomad.Need, nodes []*nomad.Node, count int) (picked []*nomad.Node, next float64) {
+func (p *priceList) cheapest(need *nomad.Need, nodes []*nomad.Node, floors []floor, count int) (picked []*nomad.Node, next float64) {
 	var fit nomad.Fit
-	for _, f := range p.floors(need) {
+	for _, f := range floors {
 		node := nodes[f.row]
 		if node.Host != p.rows[f.row].host {
 			return nil, 0
@@ -119,7 +125,7 @@ func (p *priceList) cheapest(need *nomad.Need, nodes []*nomad.Node, count int) (
 // preselect is propose for a new group in a large market. It returns nil if all hosts must be ranked.
 func (m *Market) preselect(g *groupState, nodes []*nomad.Node) (*proposal, error) {
 	_, hasModels := modelsOf(g)
-	if len(nodes) < largeMarket || len(g.live) > 0 || len(g.avoided) > 0 || hasModels || g.need.WantsGPUs() {
+	if len(nodes) < largeMarket || len(g.live) > 0 || hasModels || g.need.WantsGPUs() {
 		return nil, nil
 	}
 	list, err := m.currentPrices(nodes)
@@ -127,23 +133,24 @@ func (m *Market) preselect(g *groupState, nodes []*nomad.Node) (*proposal, error
 		return nil, err
 	}
 	count, spares := g.need.Active+g.need.Standby, g.spares()
-	picked, next := list.cheapest(g.need, nodes, count+spares+preselected)
+	floors := list.floors(g.need)
+	picked, next := list.cheapest(g.need, nodes, floors, count+spares+preselected)
 	ranking, err := m.rank(g.need, picked, g.job.Namespace, rankOptions{assumedSpeed: list.assumedSpeed})
 	if err != nil {
 		return nil, err
 	}
 	ranking.Quotes = slices.DeleteFunc(ranking.Quotes, func(q *Quote) bool { return q.Demoted != "" || q.Cost > floorSlack*next })
-	// The cap rules out expensive hosts, and none of those has been looked at.
-	p := &proposal{ranking: ranking, market: nodes, located: !g.need.Location.Anywhere(), capped: g.need.Cap != nomad.PriceCap{}}
+	p := &proposal{ranking: ranking, market: nodes, located: !g.need.Location.Anywhere()}
+	p.capped = len(ranking.AboveCap) > 0 || slices.ContainsFunc(floors, func(f floor) bool { return f.aboveCap })
 	p.preferred, p.spare = choose(g.need, ranking.Quotes, nil, count, spares)
-	if len(ranking.Quotes) <= count+spares || countApart(g.need, slices.Concat(p.preferred, p.spare)) < count+spares {
+	if len(hostsOf(ranking.Quotes)) <= count+spares || countApart(g.need, slices.Concat(p.preferred, p.spare)) < count+spares {
 		return nil, nil
 	}
 	return p, nil
 }
 
 // countApart counts the quotes' hosts, or their suppliers if the group is spread over those. If two
-// quotes share one, a more expensive host elsewhere would be preferred.
+// quotes share a host or supplier, a full ranking might choose another host.
 func countApart(need *nomad.Need, quotes []*Quote) int {
 	seen := map[string]bool{}
 	for _, q := range quotes {

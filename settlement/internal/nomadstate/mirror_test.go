@@ -253,6 +253,9 @@ func TestAListWakesTheNodesWhoseEventsAreLost(t *testing.T) {
 	if !isClosed(woken) || isClosed(asleep) {
 		t.Errorf("the allocation's node is woken: %v; another: %v", isClosed(woken), isClosed(asleep))
 	}
+	if c.mirror.IsIdle(nodeID(0)) || !c.mirror.IsIdle("idle") {
+		t.Error("only the node without an allocation should be idle")
+	}
 }
 
 func isClosed(c <-chan struct{}) bool {

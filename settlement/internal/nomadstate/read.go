@@ -43,6 +43,18 @@ func inNamespace[V any](x index[string, V], namespace string) (list []V) {
 	return list
 }
 
+// IsIdle reports whether no allocation takes room on a node.
+func (m *Mirror) IsIdle(node string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, a := range m.store.ofNode[node] {
+		if a.HoldsRoom() {
+			return false
+		}
+	}
+	return true
+}
+
 // AllocationsOfJob returns a job's allocations, also those that have ended.
 func (m *Mirror) AllocationsOfJob(job nomad.JobID) []*Allocation {
 	m.mu.RLock()
