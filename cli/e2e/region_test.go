@@ -258,10 +258,10 @@ type regionFigures struct {
 	ResidentKiB    perServer `json:"resident_kib_per_host"`
 	StartP50Ms     float64   `json:"submit_to_running_ms_p50"` // at two jobs a second
 	StartMaxMs     float64   `json:"submit_to_running_ms_max"`
-	TasksPerSecond float64   `json:"tasks_started_per_second"`     // with jobs submitted as fast as they are accepted
-	TaskCPUMs      perServer `json:"cpu_ms_per_task"`              // then, with all that the servers do meanwhile
-	TaskOnlyCPUMs  perServer `json:"cpu_ms_per_task_without_idle"` // less what the idle hosts cost in that time
-	JouleShare     float64   `json:"joule_share_of_cpu"`           // then
+	TasksPerSecond float64   `json:"tasks_started_per_second,omitzero"`     // with jobs submitted as fast as they are accepted
+	TaskCPUMs      perServer `json:"cpu_ms_per_task,omitzero"`              // then, with all that the servers do meanwhile
+	TaskOnlyCPUMs  perServer `json:"cpu_ms_per_task_without_idle,omitzero"` // less what the idle hosts cost in that time
+	JouleShare     float64   `json:"joule_share_of_cpu,omitzero"`           // then
 }
 
 func (r *region) measure(hosts int) regionFigures {
@@ -287,6 +287,9 @@ func (r *region) measure(hosts int) regionFigures {
 	starts, _ := r.runJobs("calm-", max(jobs*6/100, 1), 500*time.Millisecond)
 	figures.StartP50Ms = round2(starts[len(starts)/2].Seconds() * 1000)
 	figures.StartMaxMs = round2(starts[len(starts)-1].Seconds() * 1000)
+	if hosts > oneServerHostsMax {
+		return figures // on two cores, a burst in such a region stalls Nomad for longer than the servers wait
+	}
 
 	r.Log("burst")
 	cpu = r.cpuMs()
