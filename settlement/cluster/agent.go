@@ -72,6 +72,8 @@ type Agent struct {
 
 	clients sync.Map // by address: see at
 
+	admitting chan struct{} // has an element while admit changes the list of servers
+
 	mu       sync.Mutex
 	node     *node.Node             // nil: not open yet
 	view     []*joulev1.ServerEntry // before there is a node: whom it would begin with
@@ -95,7 +97,7 @@ type Agent struct {
 
 // Start serves PeerService on mux, which it does not close.
 func Start(cfg Config, mux *raftstore.Mux, log *slog.Logger) *Agent {
-	a := &Agent{cfg: cfg, mux: mux, log: log, peers: map[string]*peer{}, served: make(chan struct{})}
+	a := &Agent{cfg: cfg, mux: mux, log: log, peers: map[string]*peer{}, served: make(chan struct{}), admitting: make(chan struct{}, 1)}
 	a.client, a.bulkClient = newHTTPClient(mux, pingAfter), newHTTPClient(mux, bulkPingAfter)
 	a.http = &http.Server{
 		Handler:           a.handler(),

@@ -206,6 +206,13 @@ func (a *Agent) admit(ctx context.Context, n *node.Node, r *joulev1.JoinRequest)
 	if err := checkJoin(r); err != nil {
 		return err
 	}
+	// With an outdated list, one server's move could undo that of another.
+	select {
+	case a.admitting <- struct{}{}:
+		defer func() { <-a.admitting }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 	store := n.Store()
 	if err := store.VerifyRead(ctx); err != nil {
 		return err
