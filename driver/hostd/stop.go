@@ -17,6 +17,8 @@ const (
 	stopGrace = 5 * time.Second // from the image's stop signal to SIGKILL when we stop a task ourselves
 	killAgain = 2 * time.Second // a task that is still there is killed again
 	stopMax   = 24 * time.Hour
+
+	handlerCheckEvery = 50 * time.Millisecond // see deliverStopSignal
 )
 
 // hasten kills what is left of a task whose first process is ending, as a reading
@@ -51,9 +53,9 @@ func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 		sig = unix.SIGKILL // it stands still, and may run only where it is told to
 	}
 	if sig != unix.SIGKILL {
-		if err := p.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-			t.log.Error("task can't be signalled", "signal", sig, "error", err)
-		}
+		deadline := time.Now().Add(timeout)
+		t.deliverStopSignal(p, sig, deadline)
+		timeout = time.Until(deadline)
 	} else {
 		timeout = 0
 	}
@@ -77,6 +79,37 @@ func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 		}
 		timeout = killAgain
 	}
+}
+
+// deliverStopSignal sends the stop signal. A task that has just started may have no handler for it yet,
+// and would run and be billed until the deadline. Such a task gets the signal again once it has a handler.
+func (t *task) deliverStopSignal(p container.Proc, sig unix.Signal, deadline time.Time) {
+	lacksHandler := func() bool {
+		has, err := shim.HasHandler(t.dir, sig)
+		return err == nil && !has
+	}
+	send := func() {
+		if err := p.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+			t.log.Error("task can't be signalled", "signal", sig, "error", err)
+		}
+	}
+	dropped := lacksHandler()
+	send() // a process that waits with sigwait or signalfd needs no handler
+	if !dropped {
+		return
+	}
+	ctx, cancel := context.WithDeadline(t.d.ctx, deadline)
+	defer cancel()
+	for lacksHandler() {
+		select {
+		case <-p.Done():
+			return
+		case <-ctx.Done():
+			return
+		case <-time.After(handlerCheckEvery):
+		}
+	}
+	send()
 }
 
 // stopFor stops the task for a reason of ours, which is on disk first so that
