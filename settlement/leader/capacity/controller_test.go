@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -36,7 +37,8 @@ type world struct {
 	count   int
 	index   uint64
 	refuses error
-	scaled  []string // counts that Nomad was given, with why
+	scaled  []string  // counts that Nomad was given, with why
+	slow    chan bool // if set, Nomad answers about a group only once this is closed
 }
 
 func (w *world) ReadHere(fn func(*ledger.Ledger)) error {
@@ -61,6 +63,9 @@ func (w *world) do(cmd ledger.Command) ledger.Result {
 }
 
 func (w *world) Group(context.Context, string, string, string) (*nomad.Group, error) {
+	if w.slow != nil {
+		<-w.slow
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := &nomad.Group{Count: w.count, Index: w.index, Numbers: map[string]int{}}
@@ -246,6 +251,28 @@ func TestPoolFollowsDemand(t *testing.T) {
 	w.pass(100).want("", 0)
 	w.asks = 1
 	w.pass(2).want("a0", 2)
+}
+
+// The last task's end makes the controller ask Nomad about the group. A request can arrive before the answer.
+func TestRequestDuringACallToNomadWakesThePool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, nomad.Scaling{Max: 8, Target: 10, Idle: time.Second, Standby: 1}, 1)
+		tick := func() {
+			time.Sleep(time.Second)
+			w.pass(1)
+		}
+		for w.count > 0 {
+			tick()
+		}
+		w.slow = make(chan bool)
+		w.c.reconcile(t.Context(), w.now, nil)
+		w.asks = 1
+		w.c.reconcile(t.Context(), w.now, nil)
+		close(w.slow)
+		w.c.inFlight.Wait()
+		tick()
+		w.want("a0", 2)
+	})
 }
 
 // A count that somebody sets is put right, an unknown demand changes nothing, and Nomad's

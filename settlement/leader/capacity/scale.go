@@ -92,13 +92,13 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 		return
 	}
 	k.busy = true
+	k.due = now.Add(checkEvery) // set before the call, so that a change during the call isn't postponed
 	why, given := p.size.Why(), k.lastSet
 	c.inFlight.Go(func() {
 		g, fewer, err := c.setCount(ctx, s, want, given, held, why)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		k.busy, k.group, k.fewer = false, g, fewer
-		k.due = time.Now().Add(checkEvery)
 		p.scaleError = ""
 		switch {
 		case errors.Is(err, nomad.ErrMayNotScale):
