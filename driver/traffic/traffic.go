@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -59,7 +60,11 @@ func Read(dir string) (from, to uint64, err error) {
 	}
 	defer func() { _ = f.Close() }()
 	var b [16]byte
-	if _, err := f.ReadAt(b[:], 0); err != nil {
+	n, err := f.ReadAt(b[:], 0)
+	if n == 0 && errors.Is(err, io.EOF) { // a relay is creating the file
+		return 0, 0, nil
+	}
+	if err != nil {
 		return 0, 0, fmt.Errorf("read users' bytes: %w", err)
 	}
 	return binary.NativeEndian.Uint64(b[8*fromUsers:]), binary.NativeEndian.Uint64(b[8*toUsers:]), nil
