@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -24,11 +23,7 @@ func TestBadInputFromAnotherServer(t *testing.T) {
 	b.put(0, "lab")
 	b.same()
 	leader := b.leader()
-	hc := &http.Client{Transport: &http.Transport{Protocols: new(http.Protocols), Dial: func(_, _ string) (net.Conn, error) {
-		return b.all[leader].mux.DialPeer(t.Context(), b.all[leader].addr)
-	}}}
-	hc.Transport.(*http.Transport).Protocols.SetUnencryptedHTTP2(true)
-	t.Cleanup(hc.CloseIdleConnections)
+	hc := b.client(leader)
 	url := "http://" + b.all[leader].addr
 	peer := joulev1connect.NewPeerServiceClient(hc, url)
 	state := func() string {

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
+	"net/http"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +47,8 @@ type boxes struct {
 	all    []*box
 	change func(*cluster.Config, *node.Config)
 	wrap   func(node.Peers) node.Peers
+
+	onMessage atomic.Pointer[func(string)] // is called with each message that a server logs
 }
 
 // newBoxes makes n servers that begin together and starts them.
@@ -81,10 +87,27 @@ func (b *boxes) add(id string) int {
 }
 
 func (b *boxes) log(i int) *slog.Logger {
-	if !testing.Verbose() {
-		return slog.New(slog.DiscardHandler)
+	out := io.Discard
+	if testing.Verbose() {
+		out = b.t.Output()
 	}
-	return slog.New(slog.NewTextHandler(b.t.Output(), nil)).With("on", b.all[i].id)
+	observe := func(_ []string, a slog.Attr) slog.Attr {
+		if f := b.onMessage.Load(); f != nil && a.Key == slog.MessageKey {
+			(*f)(a.Value.String())
+		}
+		return a
+	}
+	return slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{ReplaceAttr: observe})).With("on", b.all[i].id)
+}
+
+// client calls a server as another server would.
+func (b *boxes) client(i int) *http.Client {
+	transport := &http.Transport{Protocols: new(http.Protocols), DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return b.all[i].mux.DialPeer(ctx, b.all[i].addr)
+	}}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	b.t.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport}
 }
 
 // listen opens the port; until then the others find nobody.
