@@ -20,7 +20,7 @@ const successful, failed = api.DeploymentStatusSuccessful, api.DeploymentStatusF
 // D1, D2, D3, S4, S5, W5, W9: services in use, with real Nomad, hosts and gateway. The cases
 // mostly wait, so they run side by side. Together they need both cores, so no other test runs beside them.
 func TestServicesInDailyLife(t *testing.T) {
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: gatewayDomain})
+	f := ownCluster(t, devcluster.Config{Hosts: patientHosts(), GatewayDomain: gatewayDomain})
 	image := f.appImage(t)
 	var wg sync.WaitGroup
 	for name, test := range map[string]func(*app){
@@ -41,7 +41,28 @@ func TestServicesInDailyLife(t *testing.T) {
 		time.Sleep(time.Second) // so that two cores keep up
 	}
 	wg.Wait()
-	t.Run("daemons end in the middle", func(t *testing.T) { daemonsEnd(f.newApp(t, image)) })
+	f.auditPasses(t)
+}
+
+// The host has the default slot lease, which a restart of hostd would outlast if hostd didn't extend it.
+func TestDaemonsEndDuringADeployment(t *testing.T) {
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()[:1], GatewayDomain: gatewayDomain})
+	daemonsEnd(f.newApp(t, f.appImage(t)))
+	f.auditPasses(t)
+}
+
+// patientHosts are for tests in which no host fails. With the default slot lease, a pause of the
+// machine for half a second would move slots, and end the requests of strict tasks.
+func patientHosts() []devcluster.HostSpec {
+	hosts := devcluster.TwoHosts()
+	for i := range hosts {
+		hosts[i].HostdExtra = `min_slot_lease = "10s"` + "\n"
+	}
+	return hosts
+}
+
+func (f *fixture) auditPasses(t *testing.T) {
+	t.Helper()
 	if out, err := exec.Command(f.programs.Joule, "audit", f.cluster.ServerDataDir()).CombinedOutput(); err != nil {
 		t.Errorf("audit: %v\n%s", err, out)
 	}

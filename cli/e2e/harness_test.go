@@ -243,24 +243,26 @@ var crashLine = regexp.MustCompile(`panic: |panic in a |fatal error: `)
 // complaints prints what the cluster's processes warned of last, and all their panics.
 func (f *fixture) complaints(out io.Writer) {
 	logs, _ := filepath.Glob(filepath.Join(f.dir, "logs", "*.log"))
-	for _, path := range logs {
+	hostdLogs, _ := filepath.Glob(filepath.Join(f.dir, "*", "hostd", "hostd.log"))
+	for _, path := range append(logs, hostdLogs...) {
 		b, err := os.ReadFile(path)
 		if err != nil {
 			continue
 		}
+		name := strings.TrimPrefix(path, f.dir+"/")
 		var lines []string
 		for line := range strings.Lines(string(b)) {
 			if strings.Contains(line, "client.host_stats") {
 				continue // Nomad warns of every mount that goes while it looks
 			}
 			if crashLine.MatchString(line) {
-				_, _ = fmt.Fprint(out, filepath.Base(path), ": ", line)
+				_, _ = fmt.Fprint(out, name, ": ", line)
 			} else if strings.Contains(line, "WARN") || strings.Contains(line, "ERROR") {
 				lines = append(lines, "  "+line)
 			}
 		}
 		if len(lines) > 0 {
-			_, _ = fmt.Fprintf(out, "%s warned %d times, last:\n%s", filepath.Base(path), len(lines), strings.Join(lines[max(0, len(lines)-10):], ""))
+			_, _ = fmt.Fprintf(out, "%s warned %d times, last:\n%s", name, len(lines), strings.Join(lines[max(0, len(lines)-10):], ""))
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/session"
+	"github.com/joulecloud/joule/driver/standby"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
 
@@ -39,7 +40,8 @@ type Config struct {
 	Socket           string   // where the plugin and the CLI reach hostd
 	Shim             string   // path of joule-shim; "": beside our executable, then on PATH
 	Checkpoint       time.Duration
-	RecordAlways     bool // at every checkpoint, however old the lease: the supplier has chosen the pace
+	MinSlotLease     time.Duration // 0: the slot lease follows the network alone
+	RecordAlways     bool          // at every checkpoint, however old the lease: the supplier has chosen the pace
 	Images           container.Images
 	Isolation        container.Isolation
 	GPU              GPUConfig
@@ -66,6 +68,7 @@ type file struct {
 	Socket           string   `hcl:"socket,optional"`
 	Shim             string   `hcl:"shim,optional"`
 	Checkpoint       *string  `hcl:"checkpoint"`
+	MinSlotLease     *string  `hcl:"min_slot_lease"`
 	NomadLink        string   `hcl:"nomad_link,optional"`
 	ArtifactHosts    []string `hcl:"artifact_hosts,optional"`
 
@@ -129,6 +132,11 @@ func Load(path string) (Config, error) {
 			cfg.Checkpoint = Default().Checkpoint
 		}
 		cfg.RecordAlways = cfg.Checkpoint < Default().Checkpoint
+	}
+	if f.MinSlotLease != nil {
+		if cfg.MinSlotLease, err = time.ParseDuration(*f.MinSlotLease); err != nil {
+			faults.add("min_slot_lease: must be a duration such as \"2s\" (got %q)", *f.MinSlotLease)
+		}
 	}
 	cfg.setPaths()
 	faults.merge(cfg.validate())
@@ -222,6 +230,9 @@ func (c *Config) validate() Faults {
 	c.validateNomadLink(bad)
 	if c.Checkpoint < checkpointMin || c.Checkpoint > checkpointMax {
 		bad("checkpoint: must be from %v to %v (got %v)", checkpointMin, checkpointMax, c.Checkpoint)
+	}
+	if c.MinSlotLease < 0 || c.MinSlotLease > standby.TermMax {
+		bad("min_slot_lease: must be from 0s to %v (got %v)", time.Duration(standby.TermMax), c.MinSlotLease)
 	}
 	if filepath.IsAbs(c.DataDir) || c.Images.CacheDir != "" { // it follows from data_dir
 		tasks := c.tasks()

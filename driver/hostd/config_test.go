@@ -66,6 +66,7 @@ allow_host_network = true
 socket          = "/run/joule.sock"
 shim            = "/opt/joule-shim"
 checkpoint      = "500ms"
+min_slot_lease  = "2s"
 images {
   cache_dir           = "/big/images"
   cache_limit         = "500MiB"
@@ -98,7 +99,7 @@ gpu {
 	want = Config{
 		DataDir: "/d", Host: "dc-1", Servers: []string{"http://127.0.0.1:7433"}, CAFile: "/etc/joule/ca.pem", Class: "datacenter",
 		Runtimes: []string{"runsc", "/opt/runc"}, AllowHostRoot: true, AllowHostNetwork: true, Socket: "/run/joule.sock", Shim: "/opt/joule-shim",
-		Checkpoint: 500 * time.Millisecond, RecordAlways: true,
+		Checkpoint: 500 * time.Millisecond, RecordAlways: true, MinSlotLease: 2 * time.Second,
 		Images: container.Images{CacheDir: "/big/images", CacheLimit: 500 << 20, AuthFile: "/etc/joule/registries.json",
 			Registries: []string{"docker.io", "127.0.0.1:5000"}, Insecure: []string{"127.0.0.1:5000"}, LocalDirs: []string{"/srv/images"}},
 		Isolation: container.Isolation{UserNamespace: "auto", Seccomp: "off", CapAllow: []string{"CAP_CHOWN", "CAP_NET_RAW"}, PidsMax: 100, DiskMax: 10 << 30, CPUHardLimit: true,
@@ -129,7 +130,7 @@ func TestPackagedConfig(t *testing.T) {
 	if diags.HasErrors() {
 		t.Fatal(diags)
 	}
-	added := []string{"artifact_hosts", "images.download_limit", "nomad_link", "runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
+	added := []string{"artifact_hosts", "images.download_limit", "min_slot_lease", "nomad_link", "runner", "sell.bandwidth", "sell.smtp", "sell.traffic"}
 	keys := slices.DeleteFunc(keysOf(reflect.TypeFor[file]()), func(key string) bool { return slices.Contains(added, key) })
 	if diff := cmp.Diff(keys, keysIn(f.Body.(*hclsyntax.Body))); diff != "" {
 		t.Errorf("keys (-there are +named):\n%s", diff)
@@ -217,6 +218,9 @@ func TestConfigFaults(t *testing.T) {
 		{`shim = "shim"`, []string{`shim: must be an absolute path (got "shim")`}},
 		{`checkpoint = "often"`, []string{`checkpoint: must be a duration such as "2s" (got "often")`}},
 		{`checkpoint = "-3s"`, []string{`checkpoint: must be from 10ms to 1m0s (got -3s)`}},
+		{`min_slot_lease = "2"`, []string{`min_slot_lease: must be a duration such as "2s" (got "2")`}},
+		{`min_slot_lease = "-1s"`, []string{`min_slot_lease: must be from 0s to 10s (got -1s)`}},
+		{`min_slot_lease = "11s"`, []string{`min_slot_lease: must be from 0s to 10s (got 11s)`}},
 		{`checkpoint = "2m"`, []string{`checkpoint: must be from 10ms to 1m0s (got 2m0s)`}},
 		{`colour = "red"`, []string{`colour: hostd.hcl:`, `not expected here`}},
 		{`registries = ["*"]`, []string{`registries: hostd.hcl:`, `it belongs in images { }`}},

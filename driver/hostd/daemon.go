@@ -169,7 +169,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		recheck: make(chan struct{}, 1),
 		tasks:   map[string]*task{},
 		gpus:    newGPUs(cfg.GPU, log),
-		terms:   newTerms(),
+		terms:   newTerms(cfg.MinSlotLease),
 		relays:  newRelays(),
 	}
 	d.paycheck = paycheck.New(filepath.Join(cfg.DataDir, "receipts"), key.Public().(ed25519.PublicKey), around.now, log)

@@ -115,6 +115,25 @@ func TestSignalThatIsNone(t *testing.T) {
 	}
 }
 
+func TestHeartbeatsAskForTheConfiguredSlotLease(t *testing.T) {
+	r := newPoolRig(t, 3)
+	r.cfg.MinSlotLease = 7 * time.Second
+	var asked atomic.Uint32
+	r.srv.Set(func(h *sessiontest.Hooks) {
+		h.Beat = func(hb *joulev1.Heartbeat) bool {
+			if len(hb.GetMembers()) > 0 {
+				asked.CompareAndSwap(0, hb.GetTermMs())
+			}
+			return true
+		}
+	})
+	r.start().run(pooled(1, hostapi.Pool{}))
+	r.await("a member's heartbeat", func() bool { return asked.Load() != 0 })
+	if got := asked.Load(); got != 7000 {
+		t.Errorf("the host asked for %d ms, want 7000", got)
+	}
+}
+
 // An orderly end asks for a term that lasts until the next hostd, and doesn't wait for
 // servers that don't answer.
 func TestOrderlyEndIsNoFailover(t *testing.T) {

@@ -12,14 +12,16 @@ import (
 // terms guards the terms of this host's pool members with a mutex, and wakes members on
 // changes. It implements session.Members.
 type terms struct {
+	least time.Duration // see Config.MinSlotLease
+
 	mu           sync.Mutex
 	terms        *standby.Terms
 	members      map[wire.LeaseID]*member
 	shuttingDown bool // ask for long terms, since the next hostd needs a while
 }
 
-func newTerms() *terms {
-	return &terms{terms: standby.New(), members: map[wire.LeaseID]*member{}}
+func newTerms(least time.Duration) *terms {
+	return &terms{least: least, terms: standby.New(), members: map[wire.LeaseID]*member{}}
 }
 
 // Beat implements session.Members.
@@ -35,7 +37,7 @@ func (t *terms) length() time.Duration {
 	if t.shuttingDown {
 		return standby.TermMax
 	}
-	return time.Duration(t.terms.Term()).Truncate(time.Millisecond)
+	return max(time.Duration(t.terms.Term()), t.least).Truncate(time.Millisecond)
 }
 
 // Acknowledged implements session.Members.
