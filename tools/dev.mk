@@ -34,10 +34,14 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
 		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
+# The servers need no privileges, so their packages count only if they ask which user runs them.
+PRIVILEGE_PACKAGES = $(filter-out $(call with_tests,./settlement/... ./raftstore/...),$(PACKAGES)) \
+	$(call with_tests,$(sort $(dir $(shell grep -rlE 'Gete?uid' --include='*.go' ./settlement ./raftstore))))
+
 .PHONY: test-unprivileged
-test-unprivileged: build tools ## run the demo and the short tests as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
-	for who in $(or $(WHO),user container); do \
-		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short'; done
+test-unprivileged: build tools ## run the demo and the short tests that depend on privileges as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
+	@for who in $(or $(WHO),user container); do \
+		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short PACKAGES="$(PRIVILEGE_PACKAGES)"'; done
 
 # NVIDIA's container hook, for the tests of GPU tasks: a current one, and one that reads the bundle.
 .PHONY: cdi-hooks

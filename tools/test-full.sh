@@ -95,7 +95,7 @@ cat $beside_log
 
 step '10 s' bench-starts STARTS=1000 # too few for a figure
 step '6 minutes' race EXCEPT="$computing" RESULTS=
-step '4 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
+step '3 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1
