@@ -9,6 +9,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -85,11 +86,15 @@ type pool struct {
 	asked   ledger.LeaseID // the newest member that Nomad was asked about; 0: its job
 	due     time.Time      // when to query Nomad again; zero: not scheduled
 	known   bool           // Nomad has answered at least once
-	index   uint64         // of its job's last change, as listed; 0: it isn't
+	busy    bool           // a query is under way
+
+	listed    nomad.Group // as in the last list of jobs; zero: it isn't listed
+	changedAt time.Time   // when a list last showed a change
 }
 
 type answer struct {
 	pool   ledger.PoolID
+	asker  *pool
 	lease  ledger.LeaseID
 	serves *nomad.Service
 	err    error
@@ -214,11 +219,11 @@ func (d *Directory) read(l *ledger.Ledger, id ledger.PoolID, now time.Time) *Ser
 	})
 	row, _ := l.Pool(id)
 	if len(p.members) == 0 {
-		if !row.Sized && p.serves == nil && p.index == 0 {
+		if !row.Sized && p.serves == nil && p.listed.Index == 0 {
 			delete(d.pools, id)
 			return nil
 		}
-		if p.asked != 0 || p.due.IsZero() {
+		if p.asked != 0 || p.due.IsZero() && !p.busy {
 			p.asked, p.due = 0, now // it may sleep, or its job may have ended
 		}
 	}
@@ -288,13 +293,13 @@ func (d *Directory) queryNomad(ctx context.Context, asks *sync.WaitGroup, now ti
 		if d.asking >= queriesMax {
 			return
 		}
-		if p.asked == newest && (p.due.IsZero() || now.Before(p.due)) {
+		if p.busy || p.asked == newest && (p.due.IsZero() || now.Before(p.due)) {
 			continue
 		}
-		p.asked, p.due = newest, time.Time{}
+		p.asked, p.due, p.busy = newest, time.Time{}, true
 		d.asking++
 		asks.Go(func() {
-			a := answer{pool: id, lease: newest}
+			a := answer{pool: id, asker: p, lease: newest}
 			if newest == 0 {
 				a.serves, a.err = d.serviceOfEmptyPool(ctx, id)
 			} else {
@@ -315,8 +320,9 @@ func (d *Directory) queryNomad(ctx context.Context, asks *sync.WaitGroup, now ti
 // applyAnswer stores Nomad's answer about a pool, and schedules the next query.
 func (d *Directory) applyAnswer(ctx context.Context, a answer) {
 	d.asking--
-	p := d.pools[a.pool]
-	if p == nil || p.asked != a.lease {
+	p := a.asker
+	p.busy = false
+	if d.pools[a.pool] != p || p.asked != a.lease {
 		return
 	}
 	switch {
@@ -331,14 +337,20 @@ func (d *Directory) applyAnswer(ctx context.Context, a answer) {
 	}
 	p.known = true
 	d.stale[a.pool] = struct{}{}
-	if p.serves != nil && p.serves.Scaling != nil {
-		p.due = time.Now().Add(policyPollEvery)
+	if !p.due.IsZero() { // its job has changed during the query
+		return
 	}
-	if a.lease == 0 {
-		p.due = time.Now().Add(emptyPollEvery)
-		if p.serves == nil && len(p.members) == 0 {
-			delete(d.pools, a.pool)
-		}
+	now := time.Now()
+	switch {
+	case a.lease == 0 && p.serves == nil && len(p.members) == 0:
+		delete(d.pools, a.pool)
+	case a.lease == 0:
+		p.due = now.Add(emptyPollEvery)
+	case p.listed.Serves != nil && !reflect.DeepEqual(p.serves, p.listed.Serves):
+		// Nomad updates an allocation's copy of its job a moment after the job itself.
+		p.due = now.Add(min(max(now.Sub(p.changedAt), retryAfter), policyPollEvery))
+	case p.serves != nil && p.serves.Scaling != nil:
+		p.due = now.Add(policyPollEvery)
 	}
 }
 

@@ -100,18 +100,18 @@ func (d *Directory) matchJobs(l *ledger.Ledger, now time.Time) {
 		return
 	}
 	d.matched = l.PoolCount()
-	indexes := make(map[ledger.PoolID]uint64, len(d.groups))
+	listed := make(map[ledger.PoolID]nomad.Group, len(d.groups))
 	for _, g := range d.groups {
 		if id, _ := l.PoolOfGroup(g.Serves.Namespace, g.Serves.Job, g.Serves.Group); id != 0 {
-			indexes[id] = g.Index
+			listed[id] = g
 			if d.pools[id] == nil {
 				d.pools[id] = &pool{}
 			}
 		}
 	}
 	for id, p := range d.pools {
-		if p.index != indexes[id] { // its job is new, has changed or has ended
-			p.index, p.due = indexes[id], now
+		if p.listed.Index != listed[id].Index { // its job is new, has changed or has ended
+			p.listed, p.changedAt, p.due = listed[id], now, now
 		}
 	}
 }
