@@ -39,7 +39,7 @@ PRIVILEGE_PACKAGES = $(filter-out $(call with_tests,./settlement/... ./raftstore
 	$(call with_tests,$(sort $(dir $(shell grep -rlE 'Gete?uid' --include='*.go' ./settlement ./raftstore))))
 
 .PHONY: test-unprivileged
-test-unprivileged: build tools ## run the demo and the short tests that depend on privileges as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
+test-unprivileged: build tools ## run the demo and the short tests, except most of the servers', as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
 	@for who in $(or $(WHO),user container); do \
 		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short PACKAGES="$(PRIVILEGE_PACKAGES)"'; done
 

@@ -129,7 +129,7 @@ func (t *terms) termLength() time.Duration {
 // hostd causes no failover and cuts no drain short.
 func (d *daemon) requestLongTerms() {
 	d.terms.mu.Lock()
-	wait := d.terms.length() / 2 // longer than a round trip
+	wait := time.Duration(d.terms.terms.Term()) / 2 // longer than a round trip
 	d.terms.shuttingDown = true
 	d.terms.mu.Unlock()
 	until := machine.Boot() + standby.LocalTerm(standby.TermMax)

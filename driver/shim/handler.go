@@ -10,7 +10,7 @@ import (
 )
 
 // HasHandler reports whether the first process of the task in dir has a handler for a signal.
-// The kernel drops any other signal that is sent to a container's first process.
+// The kernel drops a signal that a container's first process neither handles nor blocks.
 func HasHandler(dir string, sig unix.Signal) (bool, error) {
 	pid, err := PidIn(dir)()
 	if err != nil {

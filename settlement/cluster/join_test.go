@@ -41,7 +41,11 @@ func TestOverlappingJoinsTakeTurns(t *testing.T) {
 
 		var joins sync.WaitGroup
 		joins.Go(func() { join(first) })
-		<-paused
+		select {
+		case <-paused:
+		case <-time.After(limit):
+			t.Fatal("the leader has logged no move")
+		}
 		before := store.Peers()
 		joins.Go(func() { join(second) })
 		time.Sleep(time.Second)

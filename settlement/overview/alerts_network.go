@@ -46,7 +46,7 @@ func (o *Overview) slowHostAlerts(a *alerts) {
 	fold(a, hosts, func(h ledger.Host) *joulev1.Alert {
 		return alert("host_slow", warning, &joulev1.Target{Kind: "host", Name: h.Name},
 			"A failover from "+h.Name+" takes over "+durations.Rough(terms[h.ID])+": its network is slow or loses packets, or it is overloaded.",
-			"Ask its supplier to check the line and the load. Round trips of up to 400ms to the servers are supported.")
+			"Ask its supplier to check the line, the load and hostd's min_slot_lease. Round trips of up to 400ms to the servers are supported.")
 	}, func(all *joulev1.Alert) {
 		all.Target = about("capacity")
 		all.Text = "Failovers from " + number(len(hosts)) + " hosts take over " + durations.Rough(witness.TermLong) + ": " + namesOf(hosts, func(h ledger.Host) string { return h.Name }) + "."
