@@ -1,3 +1,7 @@
+//go:build !race
+
+// Not under the race detector, as moves_test.go.
+
 package cluster_test
 
 import (
