@@ -36,7 +36,7 @@ step() {
 }
 
 # The slowest packages whose tests don't depend on real time.
-export computing='settlement/ledger settlement/wire settlement/leader/failover settlement/internal/examiner'
+export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
 
 # These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
 steps_in_background() {
@@ -45,8 +45,8 @@ steps_in_background() {
 	echo 19 2>/dev/null >/proc/self/autogroup
 	step '2 minutes' compile-race
 	step '4 minutes' -k fmt-check vet lint check-terraform check-platforms apidiff
-	step '2 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
-	step '2 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS=
+	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
+	step '3 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS=
 	step '30 s' soak DAYS=3
 	step '10 s' soak DAYS=70 LEASES=50
 	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
