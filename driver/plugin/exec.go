@@ -19,8 +19,9 @@ const (
 	// execLinger is for what a command's leftover children still hold open after
 	// its end, and for a runtime to return after its command was killed.
 	execLinger = 500 * time.Millisecond
-	// execKillWait is for a runtime that kills the command by another process.
+	// execKillWait is for a runtime to write the command's pid, and for one that kills the command by another process.
 	execKillWait = 5 * time.Second
+	execPidEvery = 10 * time.Millisecond
 	// notExecuted is a shell's exit code for a command that isn't there.
 	notExecuted = 127
 	// cannotExecute is a shell's exit code for a command that is there and can't be run.
@@ -190,6 +191,12 @@ func (x *execCommand) wait(ctx context.Context) (int, error) {
 
 // kill ends the command in its container, and the runtime if it doesn't follow.
 func (x *execCommand) kill(ended <-chan error) {
+	// The runtime writes the command's pid only after the command has begun. Killing the runtime before
+	// that would leave the command running.
+	deadline := time.Now().Add(execKillWait)
+	for len(ended) == 0 && !x.runtime.HasExecuted(x.tmp) && time.Now().Before(deadline) {
+		<-time.After(execPidEvery)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), execKillWait)
 	defer cancel()
 	if err := x.runtime.KillExec(ctx, x.container, x.tmp, x.cmd.Process.Pid); err == nil {

@@ -96,6 +96,29 @@ func testExec(t *testing.T, r *rig, id string) {
 	})
 }
 
+// runc writes the pid file after the command has begun, which on a busy host can be a while later.
+func TestExecIsKilledBeforeItsPidIsWritten(t *testing.T) {
+	r, cfg := execRig(t)
+	const lateRuntime = `#!/bin/sh
+file=$5
+shift 6
+"$@" &
+sleep 0.5
+echo $! >"$file.new" && mv "$file.new" "$file"
+wait
+`
+	if err := os.WriteFile(r.fake.runtime, []byte(lateRuntime), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	_, err := r.ExecTask(cfg.Id, []string{"/bin/sleep", "44.44"}, 200*time.Millisecond)
+	if err == nil || !strings.Contains(err.Error(), "context deadline exceeded") {
+		t.Errorf("got %v, want a timeout", err)
+	}
+	if anyCommandLine(t, "/bin/sleep\x0044.44\x00") {
+		t.Error("the command runs on")
+	}
+}
+
 func TestExecTask(t *testing.T) {
 	r, cfg := execRig(t)
 	res, err := r.ExecTask(cfg.Id, []string{"/bin/sh", "-c", "echo out; echo err >&2; cat; exit 4"}, 10*time.Second)
