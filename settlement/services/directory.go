@@ -325,6 +325,10 @@ func (d *Directory) applyAnswer(ctx context.Context, a answer) {
 	if d.pools[a.pool] != p || p.asked != a.lease {
 		return
 	}
+	jobEnded := a.err == nil && a.lease == 0 && a.serves == nil
+	if jobEnded && (len(p.members) > 0 || !p.due.IsZero()) {
+		return // the job may have started again during the query, and the next query is due
+	}
 	switch {
 	case a.err == nil:
 		p.serves = a.serves

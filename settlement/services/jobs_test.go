@@ -140,6 +140,7 @@ func TestLateAnswerDoesNotEndARestartedJob(t *testing.T) {
 		f.list(nil)
 		f.nomad.set(serviceAt(81), 2*time.Second)
 		f.list(serviceAt(81))
-		f.wantPortAfter(4*time.Second, 81)
+		f.wantPortAfter(1500*time.Millisecond, 80)
+		f.wantPortAfter(2500*time.Millisecond, 81)
 	})
 }
