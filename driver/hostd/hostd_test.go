@@ -21,6 +21,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -343,12 +344,17 @@ func TestUnavailableServer(t *testing.T) {
 	r.openWait = 300 * time.Millisecond
 	r.srv.Stop()
 	r.start()
+	r.await("the first attempt to connect", func() bool {
+		info, err := r.client.Host(t.Context())
+		return err == nil && len(info.Servers) == 1 && info.Servers[0].Error != ""
+	})
 	began := time.Now()
+	watch := testkit.StartStopwatch(t)
 	_, err := r.client.Start(t.Context(), request(1))
 	if !isCode(err, hostapi.ErrUnavailable) || !strings.Contains(err.Error(), r.srv.URL()) {
 		t.Errorf("got %v, want unavailable, naming the server", err)
 	}
-	if took := time.Since(began); took < r.openWait || took > r.openWait+5*time.Second {
+	if took := time.Since(began); took < r.openWait || watch.Elapsed() > r.openWait+5*time.Second {
 		t.Errorf("took %v", took)
 	}
 	info, err := r.client.Host(t.Context())

@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -70,11 +71,13 @@ func TestT1_RealFenceWithoutHostd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			r.await("the end of the slot lease", func() bool { return machine.Boot() >= term.Until() })
+			watch := testkit.StartStopwatch(t)
 			r.await("the shim to freeze the task", func() bool { return r.frozen(group)() && term.StoppedAt() != 0 })
-			stopped := term.StoppedAt()
-			if late := time.Duration(stopped + machine.Boot() - machine.Mono() - term.Until()); late > 1500*time.Millisecond {
+			if late := watch.Elapsed(); late > 1500*time.Millisecond {
 				t.Errorf("it was frozen %v after the end of its slot lease", late)
 			}
+			stopped := term.StoppedAt()
 			time.Sleep(700 * time.Millisecond) // which is billed as standby
 			back()
 			r.await("the task to run again", func() bool { return !r.frozen(group)() })
@@ -159,12 +162,13 @@ func TestRealTermOutlivesHostd(t *testing.T) {
 		t.Fatal(err)
 	}
 	// An orderly end asks for long enough that the next hostd isn't late.
+	stopped := machine.Boot()
 	if err := r.child.Process.Signal(unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	_ = r.child.Wait()
 	r.child = nil
-	if left := time.Duration(term.Until() - machine.Boot()); left < 8*time.Second {
+	if left := time.Duration(term.Until() - stopped); left < 9*time.Second {
 		t.Errorf("hostd has ended in order, and its task may run for %v more, want nearly 10s", left)
 	}
 	r.launch()
@@ -224,10 +228,8 @@ func TestRealImageReadsItsSlot(t *testing.T) {
 // still there, and begins once a majority is heard again.
 func TestT1_RealTermEndsBeforeTheFirstInstruction(t *testing.T) {
 	r := newRealPoolRig(t, 3)
-	hear := func(yes bool) {
-		r.srv.Set(func(h *sessiontest.Hooks) { h.Beat = func(*joulev1.Heartbeat) bool { return yes } })
-	}
-	hear(false)
+	gate := r.gateHeartbeats()
+	gate.acknowledge(false)
 	req, group := r.pooled(1, "while :; do sleep 0.001; done", hostapi.Pool{Fence: hostapi.FenceStrict})
 	began := make(chan error, 1)
 	go func() { _, err := r.client.Start(t.Context(), req); began <- err }()
@@ -244,10 +246,9 @@ func TestT1_RealTermEndsBeforeTheFirstInstruction(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Kill(pid, unix.SIGCONT) }() // it may have ended
-	hear(true)
+	gate.acknowledge(true)
 	r.await("its permit", there(shim.PermitFile))
-	hear(false)
-	time.Sleep(800 * time.Millisecond)
+	gate.letSlotLeaseEnd()
 	if err := unix.Kill(pid, unix.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +256,7 @@ func TestT1_RealTermEndsBeforeTheFirstInstruction(t *testing.T) {
 	if there(shim.StartedFile)() {
 		t.Error("its command ran")
 	}
-	hear(true)
+	gate.acknowledge(true)
 	if err := <-began; err != nil {
 		t.Fatal(err)
 	}

@@ -406,20 +406,17 @@ func TestT1_StrictStartWithoutAMajority(t *testing.T) {
 // term and its thaw: by then another may have the slot.
 func TestT1_StrictIsNotThawedLate(t *testing.T) {
 	r := newPoolRig(t, 0).start()
+	gate := r.gateHeartbeats()
 	req := pooled(1, hostapi.Pool{Fence: hostapi.FenceStrict})
 	_, p := r.run(req)
 	r.isAt(req, 0, true)
-	hear := func(yes bool) {
-		r.srv.Set(func(h *sessiontest.Hooks) { h.Beat = func(*joulev1.Heartbeat) bool { return yes } })
-	}
 	late := make(chan struct{})
 	var once sync.Once
 	p.mu.Lock()
 	p.onSample = func() {
 		if rec, err := readRecord(r.dir(req)); err == nil && rec.Turn != nil && rec.Turn.Epoch == 5 {
 			once.Do(func() {
-				hear(false)
-				time.Sleep(700 * time.Millisecond) // beyond the term
+				gate.letSlotLeaseEnd()
 				close(late)
 			})
 		}
@@ -431,6 +428,6 @@ func TestT1_StrictIsNotThawedLate(t *testing.T) {
 	if frozen, _ := p.Frozen(); !frozen || len(p.stops) != 1 {
 		t.Errorf("it runs beyond its term: turned at %v", p.stops)
 	}
-	hear(true)
+	gate.acknowledge(true)
 	r.isAt(req, 5, false)
 }

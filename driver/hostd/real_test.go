@@ -25,6 +25,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/wire"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
@@ -378,11 +379,11 @@ exec chrt -i 0 sleep 0.1`)
 		t.Fatal(err)
 	}
 	r.await("the first process's end", func() bool { _, err := os.Stat(filepath.Join(req.LocalDir, "woken")); return err == nil })
-	woken := time.Now()
+	watch := testkit.StartStopwatch(t)
 	if st, err := r.client.Wait(t.Context(), req.ID); err != nil || st.Exit.Code != 0 || st.Exit.Error != "" {
 		t.Errorf("Wait: got %+v, %v", st, err)
 	}
-	took := time.Since(woken)
+	took := watch.Elapsed()
 	got := r.wantStamped(req)
 	t.Logf("over after %v, billed %+v", took, got.Active)
 	if took > 2*time.Second {

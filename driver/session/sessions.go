@@ -421,6 +421,8 @@ func (s *Sessions) each(ctx context.Context, call func(context.Context, *server)
 	for _, srv := range s.list() {
 		if err := last[srv.url]; err != nil {
 			errs = append(errs, err.Error())
+		} else {
+			errs = append(errs, fmt.Sprintf("%s: not tried: %v", srv.url, context.Cause(ctx)))
 		}
 	}
 	if len(errs) == 0 {

@@ -9,6 +9,7 @@ import (
 	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // starved is a task whose children wake as its first process ends, and keep the
@@ -40,10 +41,11 @@ func TestStarvedFirstProcess(t *testing.T) {
 	const more = 300 * time.Millisecond
 	ending := machine.Mono()
 	time.Sleep(more)
+	killed := machine.Mono() // before the check, which proves that the process was still there
 	if err := p.Signal(0); err != nil {
 		t.Skipf("needs a scheduler that starves the first process: %v", err)
 	}
-	killed := machine.Mono()
+	watch := testkit.StartStopwatch(t)
 	if err := p.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +58,7 @@ func TestStarvedFirstProcess(t *testing.T) {
 		t.Errorf("got an end %v after the first process's, want one after the kill, %v after it",
 			time.Duration(exit.ExitMonoNs-ending), time.Duration(killed-ending))
 	}
-	if took := time.Duration(over - killed); took > 2*time.Second {
+	if took := watch.Elapsed(); took > 2*time.Second {
 		t.Errorf("the end took %v", took)
 	}
 	cpu, err := cgroup.OpenCPU(x.spec.CgroupCPU)
