@@ -36,6 +36,9 @@ var (
 	places chan struct{}
 )
 
+// heavyPlaces is how many places a heavy test's cluster takes. Any other cluster takes one.
+const heavyPlaces = 2
+
 var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts or network namespaces; no other cluster may start meanwhile")
 
 func TestMain(m *testing.M) {
@@ -46,7 +49,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	// With more clusters, two cores are always busy and the tests' timeouts expire.
-	setFlag("test.parallel", strconv.Itoa(max(3, runtime.NumCPU())))
+	setFlag("test.parallel", strconv.Itoa(max(4, runtime.NumCPU()+1)))
 	if d := os.Getenv("OUTAGE"); d != "" { // make test-long OUTAGE=10m
 		setFlag("outage", d)
 	}
@@ -149,13 +152,13 @@ func (s *sharedCluster) endTurn(t *testing.T) {
 }
 
 // testQueue runs tests one after the other, since two at once would starve the other clusters. Together
-// they take longest, so the queue gets the first place, and keeps it until its last test has ended.
+// they take longest, so the queue gets the first places, and keeps them until its last test has ended.
 type testQueue struct {
 	tests   atomic.Int64   // those that wait for their turn or have it
-	started sync.WaitGroup // done once the queue has its place
+	started sync.WaitGroup // done once the queue has its places
 
-	mu       sync.Mutex // held by the test whose turn it is
-	hasPlace bool
+	mu     sync.Mutex // held by the test whose turn it is
+	places int        // how many it holds
 }
 
 // take makes the test parallel, and returns when it is the test's turn.
@@ -168,19 +171,25 @@ func (q *testQueue) take(t *testing.T) {
 	t.Parallel()
 	q.mu.Lock()
 	t.Cleanup(q.endTurn)
-	if !q.hasPlace {
-		places <- struct{}{}
-		q.hasPlace = true
-		q.started.Done()
+	if q.places > 0 {
+		return
 	}
+	q.places = min(heavyPlaces, cap(places))
+	for range q.places {
+		places <- struct{}{}
+	}
+	q.started.Done()
 }
 
 func (q *testQueue) endTurn() {
 	defer q.mu.Unlock()
-	if q.tests.Add(-1) == 0 {
-		q.hasPlace = false
+	if q.tests.Add(-1) > 0 {
+		return
+	}
+	for range q.places {
 		<-places
 	}
+	q.places = 0
 }
 
 // besideOthers makes the test parallel and waits until the machine has room for its cluster.
