@@ -19,7 +19,7 @@ const (
 	// execLinger is for what a command's leftover children still hold open after
 	// its end, and for a runtime to return after its command was killed.
 	execLinger = 500 * time.Millisecond
-	// execKillWait is for a runtime to write the command's pid, and for one that kills the command by another process.
+	// execKillWait limits the wait for the command's pid, and then the call that kills the command.
 	execKillWait = 5 * time.Second
 	execPidEvery = 10 * time.Millisecond
 	// notExecuted is a shell's exit code for a command that isn't there.
