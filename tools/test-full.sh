@@ -76,41 +76,26 @@ wait $background || status=1
 trap - EXIT
 cat $background_log
 
-# side_by_side FIRST SECOND runs two functions at once, and prints the output of the second afterwards.
-side_by_side() {
-	local log=build/test-full.$2.log second
-	set -m # gives the second a process group, which the trap ends
-	(
-		"$2"
-		exit $status
-	) >"$log" 2>&1 </dev/null &
-	second=$!
-	set +m
-	trap "kill -- -$second 2>/dev/null" EXIT
-	"$1"
-	wait $second || status=1
-	trap - EXIT
-	cat "$log"
-}
-
-# The remaining steps wait much of the time, so two run at once.
-clients() {
-	step '2 minutes' test-terraform
-	step '30 s' test-interop
-}
-wan_and_cashier() {
-	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s' # too short for its figures to mean anything
+# These steps mostly wait, so two run at a time. The demo is too short for its figures to mean anything.
+beside_log=build/test-full.beside.log
+set -m # gives them a process group, which the trap ends
+(
+	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
 	step '1 minute' test-cashier
-}
-race_detector() {
-	step '7 minutes' race EXCEPT="$computing" RESULTS=
-}
-in_a_container() {
-	step '5 minutes' test-unprivileged WHO=container TEST_JOBS=2 RESULTS= # .ci/run has the ordinary user
-}
-side_by_side clients wan_and_cashier
+	exit $status
+) >$beside_log 2>&1 </dev/null &
+beside=$!
+set +m
+trap 'kill -- -$beside 2>/dev/null' EXIT
+step '2 minutes' test-terraform
+step '30 s' test-interop
+wait $beside || status=1
+trap - EXIT
+cat $beside_log
+
 step '10 s' bench-starts STARTS=1000 # too few for a figure
-side_by_side race_detector in_a_container
+step '6 minutes' race EXCEPT="$computing" RESULTS=
+step '3 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1

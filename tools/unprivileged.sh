@@ -24,18 +24,17 @@ mkdir -m 1777 "$scratch/t"
 export TMPDIR=$scratch/t
 [ ! -d /sys/kernel/tracing ] || mount -t tmpfs -o ro none /sys/kernel/tracing
 
-# lend DIRECTORY NAME [FIND OPTIONS] gives nobody a writable view of a directory, at $scratch/NAME.
+# lend DIRECTORY NAME gives nobody a writable view of a directory, at $scratch/NAME.
 lend() {
 	mkdir "$scratch/$2" "$scratch/$2.changes" "$scratch/$2.work"
 	mount -t overlay -o "metacopy=on,lowerdir=$1,upperdir=$scratch/$2.changes,workdir=$scratch/$2.work" overlay "$scratch/$2"
-	find "$scratch/$2" "${@:3}" -exec chown --no-dereference 65534:65534 {} +
+	chown -R 65534:65534 "$scratch/$2"
 }
 
 case $mode in
 user)
 	lend "$PWD" checkout
-	# Go only reads the entries that exist, and changing the owner of a large cache takes a minute.
-	lend "$(go env GOCACHE)" cache -maxdepth 1
+	lend "$(go env GOCACHE)" cache
 	mkdir "$scratch/modules"
 	mount --bind -o ro "$(go env GOMODCACHE)" "$scratch/modules"
 	cd "$scratch/checkout"
