@@ -157,8 +157,8 @@ type testQueue struct {
 	tests   atomic.Int64   // those that wait for their turn or have it
 	started sync.WaitGroup // done once the queue has its places
 
-	mu     sync.Mutex // held by the test whose turn it is
-	places int        // how many it holds
+	mu   sync.Mutex // locked by the test whose turn it is
+	held int        // the number of places that the queue holds
 }
 
 // take makes the test parallel, and returns when it is the test's turn.
@@ -171,11 +171,11 @@ func (q *testQueue) take(t *testing.T) {
 	t.Parallel()
 	q.mu.Lock()
 	t.Cleanup(q.endTurn)
-	if q.places > 0 {
+	if q.held > 0 {
 		return
 	}
-	q.places = min(heavyPlaces, cap(places))
-	for range q.places {
+	q.held = min(heavyPlaces, cap(places))
+	for range q.held {
 		places <- struct{}{}
 	}
 	q.started.Done()
@@ -186,10 +186,10 @@ func (q *testQueue) endTurn() {
 	if q.tests.Add(-1) > 0 {
 		return
 	}
-	for range q.places {
+	for range q.held {
 		<-places
 	}
-	q.places = 0
+	q.held = 0
 }
 
 // besideOthers makes the test parallel and waits until the machine has room for its cluster.

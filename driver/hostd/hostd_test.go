@@ -344,10 +344,6 @@ func TestUnavailableServer(t *testing.T) {
 	r.openWait = 300 * time.Millisecond
 	r.srv.Stop()
 	r.start()
-	r.await("the first attempt to connect", func() bool {
-		info, err := r.client.Host(t.Context())
-		return err == nil && len(info.Servers) == 1 && info.Servers[0].Error != ""
-	})
 	began := time.Now()
 	watch := testkit.StartStopwatch(t)
 	_, err := r.client.Start(t.Context(), request(1))

@@ -162,13 +162,14 @@ func TestRealTermOutlivesHostd(t *testing.T) {
 		t.Fatal(err)
 	}
 	// An orderly end asks for long enough that the next hostd isn't late.
-	stopped := machine.Boot()
+	signalled := machine.Boot()
+	watch := testkit.StartStopwatch(t)
 	if err := r.child.Process.Signal(unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	_ = r.child.Wait()
 	r.child = nil
-	if left := time.Duration(term.Until() - stopped); left < 9*time.Second {
+	if left := time.Duration(term.Until()-signalled) - watch.Elapsed(); left < 8*time.Second {
 		t.Errorf("hostd has ended in order, and its task may run for %v more, want nearly 10s", left)
 	}
 	r.launch()

@@ -372,6 +372,17 @@ func TestOpenLeaseErrors(t *testing.T) {
 	}
 }
 
+func TestErrorNamesAServerThatWasNotTried(t *testing.T) {
+	srv := newServer(t)
+	s, _ := watched(t, srv, time.Hour)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := s.OpenLease(ctx, "a", "t", "1")
+	if want := srv.URL() + ": not tried"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
+	}
+}
+
 func TestOpenLeaseWaitsForAServer(t *testing.T) {
 	srv := newServer(t)
 	srv.Stop()

@@ -9,7 +9,7 @@ import (
 const stopwatchTick = 10 * time.Millisecond
 
 // Stopwatch measures how long the test's process has been able to run. A pause of the
-// machine counts as one tick, so a limit on this time doesn't fail when the machine stalls.
+// machine or a wait for a CPU counts as one tick, so neither can exceed a limit on this time.
 type Stopwatch struct {
 	ticks atomic.Int64
 }

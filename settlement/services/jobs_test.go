@@ -144,3 +144,17 @@ func TestLateAnswerDoesNotEndARestartedJob(t *testing.T) {
 		f.wantPortAfter(2500*time.Millisecond, 81)
 	})
 }
+
+func TestLateAnswerDoesNotEndAJobWithANewTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := followJob(t)
+		f.ledger.do(&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
+		f.wantPortAfter(time.Second, 80)
+		f.nomad.set(nil, time.Second)
+		f.list(nil)
+		f.nomad.set(serviceAt(81), 2*time.Second)
+		f.ledger.do(open("a2", "j"))
+		f.wantPortAfter(1500*time.Millisecond, 80)
+		f.wantPortAfter(2500*time.Millisecond, 81)
+	})
+}
