@@ -78,7 +78,7 @@ preflight-cluster: preflight
 
 .PHONY: build
 build: preflight ## build our binaries (BIN=bin VERSION=0.1.0)
-	@echo "building Joule: 2 minutes the first time, then seconds"
+	@echo "building Joule: 2 to 7 minutes the first time, then seconds"
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim ./driver/joule-postgres 2>&1 | $(PROGRESS)
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule 2>&1 | $(PROGRESS)
 	@if command -v "$$($(GO) env CC)" >/dev/null; then \
@@ -168,7 +168,7 @@ $(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
 
 .PHONY: compile-tests
 compile-tests: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest
-	@echo "compiling the tests: 3 minutes the first time, then seconds"
+	@echo "compiling the tests: 3 to 9 minutes the first time, then seconds"
 	@$(call compile_tests,./...)
 	@$(call link_kept_tests,$(PACKAGES),plain)
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # newcomer.sh DIR runs the README's two commands in a fresh clone of HEAD, on a bare Debian 12 that has
 # only Go, gcc and make added. DIR keeps that Debian, and no run changes it. It needs root.
-# CACHES=1 lends it this machine's Go caches, which saves a quarter of an hour.
+# CACHES=1 lends it this machine's Go caches, which saves 15 to 25 minutes.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$(realpath -m "$1")
