@@ -204,7 +204,7 @@ func TestCheckNeedsItsRouting(t *testing.T) {
 // the manual's table. A faked result saves one price. A caught lease ends, and may lose what it has earned.
 func TestManualOnCheating(t *testing.T) {
 	const leases, results = 50_000, 1000
-	manual, err := os.ReadFile("../../../docs/guides/customer/checks.md")
+	manual, err := os.ReadFile("../../../docs/guides/customer/map.md")
 	if err != nil {
 		t.Fatal(err)
 	}
