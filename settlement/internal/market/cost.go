@@ -1,5 +1,5 @@
 // Package market ranks hosts by what a job would cost on them, and steers Nomad to the best ones.
-// Nomad still places every task. docs/internals/market.md explains the design.
+// Nomad still places every task. docs/internals/placement.md explains the design.
 package market
 
 import (
