@@ -9,7 +9,7 @@ GO ?= go
 # Every go command gets -trimpath, also those that tests run, so that they share compiled packages.
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 BIN ?= bin
-VERSION ?= 0.1.0
+VERSION ?= 0.6.0
 LDFLAGS := -X github.com/joulecloud/joule/driver/release.number=$(VERSION)
 # NVIDIA's symbols are resolved when its library is loaded, never at the start.
 PROBE_LDFLAGS := -extldflags=-Wl,-z,lazy
@@ -77,7 +77,7 @@ preflight-cluster: preflight
 	@GO='$(GO)' tools/preflight.sh cluster $(CLUSTER_TOOLS)
 
 .PHONY: build
-build: preflight ## build our binaries (BIN=bin VERSION=0.1.0)
+build: preflight ## build our binaries (BIN=bin VERSION=0.6.0)
 	@echo "building Joule: 2 to 7 minutes the first time, then seconds"
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim ./driver/joule-postgres 2>&1 | $(PROGRESS)
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule 2>&1 | $(PROGRESS)
@@ -121,7 +121,7 @@ release-programs:
 	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 
 .PHONY: deb
-deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.1.0)
+deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.6.0)
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
 		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \

@@ -226,8 +226,8 @@ func newRuntime(t *testing.T, path string) {
 	t.Cleanup(func() { replaceFile(t, path, b) })
 }
 
-// newerVersion is what newer builds.
-const newerVersion = "0.2.0"
+// newerVersion is what newer builds. It is above every release.
+const newerVersion = "99.0.0"
 
 // newer builds the programs as a newer version and returns their directory.
 var newer = sync.OnceValues(func() (dir string, err error) {

@@ -3,11 +3,11 @@ package release
 
 import "runtime/debug"
 
-// number is the release's; `make VERSION=0.2.0` has the linker set it.
-var number = "0.1.0"
+// number is the release's; `make VERSION=0.7.0` has the linker set it.
+var number = "0.6.0"
 
 // Version returns this program's version, a semantic one: the release and the
-// commit it was built from, "0.1.0+0123456789ab", with ".changed" after it if
+// commit it was built from, "0.6.0+0123456789ab", with ".changed" after it if
 // there were uncommitted changes. Without Go's word on the commit it is the
 // release alone.
 func Version() string {

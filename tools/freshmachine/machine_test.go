@@ -20,7 +20,7 @@ import (
 
 var (
 	roots   = flag.String("roots", "", "`directory` with the root file systems bookworm and trixie")
-	version = flag.String("version", "0.1.0", "of the packages in build/")
+	version = flag.String("version", "0.6.0", "of the packages in build/")
 	hold    = flag.Duration("hold", 0, "keep the machines for this long after a failure")
 )
 

@@ -97,10 +97,10 @@ func TestInstalledRelay(t *testing.T) {
 	}
 	goesOn()
 	old := mainPID(t)
-	command(t, "dpkg", "-i", "/tests/joule-0.2.0.deb")
+	command(t, "dpkg", "-i", "/tests/joule-99.0.0.deb")
 	srv.Await(t, "the new relay", func() bool {
 		info, err := client.Host(t.Context())
-		return err == nil && len(info.Relays) == 2 && strings.HasPrefix(info.Relays[0].Version, "0.2.0") && info.Relays[1].Leaving
+		return err == nil && len(info.Relays) == 2 && strings.HasPrefix(info.Relays[0].Version, "99.0.0") && info.Relays[1].Leaving
 	})
 	goesOn()
 	now := mainPID(t)

@@ -49,7 +49,7 @@ func TestDemo(t *testing.T) {
 // which runs a task; the task runs on through a restart, a crash and an upgrade
 // of hostd, and is billed exactly.
 func TestInstalledUnit(t *testing.T) {
-	const deb, newer = "/tests/joule-0.1.0.deb", "/tests/joule-0.2.0.deb" // see testDisk
+	const deb, newer = "/tests/joule-0.1.0.deb", "/tests/joule-99.0.0.deb" // see testDisk
 	if _, err := os.Stat(deb); err != nil {
 		t.Skip(needsMachine)
 	}
@@ -119,8 +119,8 @@ func TestInstalledUnit(t *testing.T) {
 			t.Fatalf("after %q: got %+v, %v, want the task to run on as process %d", restart, now, err, st.Pid)
 		}
 	}
-	if info, err := client.Host(t.Context()); err != nil || !strings.HasPrefix(info.Version, "0.2.0") {
-		t.Errorf("after the upgrade: got %+v, %v, want version 0.2.0", info, err)
+	if info, err := client.Host(t.Context()); err != nil || !strings.HasPrefix(info.Version, "99.0.0") {
+		t.Errorf("after the upgrade: got %+v, %v, want version 99.0.0", info, err)
 	}
 	if err := os.WriteFile(filepath.Join(req.LocalDir, "go"), nil, 0o644); err != nil {
 		t.Fatal(err)

@@ -190,8 +190,8 @@ func testDisk(t *testing.T) (path string) {
 	if nomad, err := exec.LookPath("nomad"); err == nil { // then make has built none
 		run("cp", nomad, filepath.Join(dir, "build/bin/nomad"))
 	}
-	run("make", "--silent", "build", "BIN=build/newer", "VERSION=0.2.0")
-	for version, bin := range map[string]string{"0.1.0": "bin", "0.2.0": "build/newer"} {
+	run("make", "--silent", "build", "BIN=build/newer", "VERSION=99.0.0")
+	for version, bin := range map[string]string{"0.1.0": "bin", "99.0.0": "build/newer"} {
 		run("env", "BIN="+bin, "VERSION="+version, "ARCH="+runtime.GOARCH,
 			"build/bin/nfpm", "-config", "tools/nfpm/nfpm.yaml", "-target", filepath.Join(dir, "joule-"+version+".deb"))
 	}
