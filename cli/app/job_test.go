@@ -49,7 +49,7 @@ func TestNameOf(t *testing.T) {
 	}
 }
 
-// The files in testdata are from release bbded222: NAME.txt is the job file that it wrote, and NAME.json is what Nomad
+// The files in testdata are from release 0.4: NAME.txt is the job file that it wrote, and NAME.json is what Nomad
 // made of it. If such an app's settings gave another job now, the next deploy would report edits by hand.
 func TestReleasedAppsKeepTheirJobs(t *testing.T) {
 	for _, name := range []string{"default", "full", "worker", "scheduled"} {

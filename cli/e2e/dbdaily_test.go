@@ -145,7 +145,7 @@ func (c *customer) replacesAStandbyWithoutFreeConnections() {
 	succeed(c.T, hold.Wait())
 }
 
-// movesOverFromTheRelease makes the database "pg" as release bbded222 did, and moves it to the current job while a
+// movesOverFromTheRelease makes the database "pg" as release 0.4 did, and moves it to the current job while a
 // client commits.
 func (c *customer) movesOverFromTheRelease() {
 	released, err := exec.CommandContext(c.Context(), "git", "show", "bbded222:jobs/postgres.nomad.hcl").Output()

@@ -131,7 +131,7 @@ func TestABackupAndTheRecoveryKeyRestoreAServer(t *testing.T) {
 	byHand.prints(0, "operator snapshot restore --yes "+lost.path("joule-by-hand.backup"), "were different .*fines.mode")
 }
 
-// The server is as bbded222 has set it up, and its certificate has expired.
+// The server is as release 0.4 has set it up, and its certificate has expired.
 func TestProtectAnOlderServer(t *testing.T) {
 	t.Parallel()
 	m := bareMachine(t)

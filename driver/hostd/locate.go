@@ -34,7 +34,7 @@ func (d *daemon) proveDistances(key ed25519.PrivateKey) {
 		}
 		rest, err := d.locate(caller)
 		if err != nil {
-			d.log.Debug("the host's distance from the gateways was not measured", "error", err) // servers of bbded222 don't ask
+			d.log.Debug("the host's distance from the gateways was not measured", "error", err) // servers of release 0.4 don't ask
 			rest = time.Minute
 		}
 		wait = min(max(rest, locateRestMin), locateRestMax)

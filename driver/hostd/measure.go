@@ -62,7 +62,7 @@ func (d *daemon) answerChallenges(key ed25519.PrivateKey) {
 		rest.add(worked, time.Now())
 		switch {
 		case err != nil:
-			d.log.Debug("a challenge was not finished", "error", err) // servers of c14ab20 set none
+			d.log.Debug("a challenge was not finished", "error", err) // servers of release 0.3 set none
 		case worked > 0:
 			d.log.Info("the servers have measured this host", "took", worked.Round(time.Millisecond))
 		case !idle && wait > measureRestMin:

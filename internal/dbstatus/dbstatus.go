@@ -48,14 +48,14 @@ type Member struct {
 	Restored, RestoredTo time.Time // when it restored the backup by itself, and that backup's last commit
 	Missed               time.Time // when it found the former primary gone
 
-	// The scripts of release bbded222 report none of these.
+	// The scripts of release 0.4 report none of these.
 	Revision          string        // of the variable's items that it has applied
 	DataUsed, DataMax int64         // MiB of tables and indexes; above DataMax, writes are refused
 	Full              bool          // it refuses writes
 	Unsaved           time.Duration // the age of the oldest commit that the bucket may lack; 0: unknown
 }
 
-// Supervised reports whether a member runs joule-postgres, rather than the scripts of release bbded222.
+// Supervised reports whether a member runs joule-postgres, rather than the scripts of release 0.4.
 func (m *Member) Supervised() bool { return m.Revision != "" }
 
 // RevisedItems are the items of a database's Nomad variable whose changes members confirm.

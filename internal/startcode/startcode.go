@@ -50,7 +50,7 @@ func Text(message string) string {
 	return text
 }
 
-// olderWords are the words by which the failures of hosts up to release bbded222 are known. Those hosts send no code.
+// olderWords are the words by which the failures of hosts up to release 0.4 are known. Those hosts send no code.
 var olderWords = []struct {
 	words string
 	code  Code

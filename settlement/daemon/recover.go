@@ -33,7 +33,7 @@ type Recovery struct {
 	Peers  []RecoverPeer `json:"peers"` // all servers of the cluster from now on
 	Block  uint64        `json:"block"`
 	Digest string        `json:"digest"`
-	// LedgerUnixMs is the time of that block. Releases up to c14ab20 didn't record it.
+	// LedgerUnixMs is the time of that block. Releases up to 0.3 didn't record it.
 	LedgerUnixMs int64 `json:"ledger_unix_ms,omitempty"`
 }
 

@@ -39,7 +39,7 @@ func TestUpgradeGuide(t *testing.T) {
 	}
 	// Hosts
 	host.run(install+"; ls /etc/joule/nomad/confinement.hcl", "")
-	// From bbded222 or before
+	// From 0.4 or before
 	for _, m := range servers {
 		if m != first {
 			shell(t, "cp '%s/root/joule-ca-key.pem' '%s/root'", first.root, m.root)

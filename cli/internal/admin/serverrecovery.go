@@ -152,7 +152,7 @@ func openBackup(in *frame.Invocation) (file string, _ *provision.Settings, _ err
 		return "", nil, err
 	}
 	if sealed == nil {
-		return "", nil, fmt.Errorf("%s has no settings, like all backups of bbded222 and before: see docs/guides/operator/recovery.md", file)
+		return "", nil, fmt.Errorf("%s has no settings, like all backups of release 0.4 and before: see docs/guides/operator/recovery.md", file)
 	}
 	settings, err := provision.OpenSettings(sealed, textfile.Trim(string(key)))
 	return file, settings, err

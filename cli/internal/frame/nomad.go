@@ -53,7 +53,7 @@ func (in *Invocation) FrontConfig() (*api.Config, error) {
 	_, err = nomad.Raw().Query("/v1/regions", &regions, (&api.QueryOptions{}).WithContext(ctx))
 	answer, _ := errors.AsType[api.UnexpectedResponseError](err)
 	switch answer.StatusCode() {
-	case http.StatusNotFound, http.StatusNotImplemented: // a server of c14ab20, or one without a management token
+	case http.StatusNotFound, http.StatusNotImplemented: // a server of release 0.3, or one without a management token
 		return nil, Failf(ExitNotFound, "ask the operator for NOMAD_ADDR and NOMAD_TOKEN", "%s doesn't serve Nomad's API", cfg.Address)
 	case http.StatusForbidden:
 		return nil, Failf(ExitForbidden, "", "%s", answer.Body())

@@ -24,7 +24,7 @@ func TestAnotherProgramIsRefused(t *testing.T) {
 		}
 		return known, f.runMap(t.Context(), m)
 	}
-	f.write(f.output, `{"line":1,"crc32":"e8b7be43","output":"old"}`+"\n") // as release bbded222 wrote it
+	f.write(f.output, `{"line":1,"crc32":"e8b7be43","output":"old"}`+"\n") // as release 0.4 wrote it
 	if known, err := bind("one"); known || err != nil {
 		t.Errorf("a released version's output: got %v, %v", known, err)
 	}

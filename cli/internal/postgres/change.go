@@ -93,12 +93,12 @@ func (d *Database) checkDataFits(ctx context.Context) error {
 		"nothing was changed: %s has %d MiB of data, which leaves too little room: a disk of %d MiB refuses writes above %d MiB", d.Name, data/pgrules.MiB, diskMiB(d.Settings), most/pgrules.MiB)
 }
 
-// runsScripts reports whether the database has the job of release bbded222, with shell scripts for a supervisor.
+// runsScripts reports whether the database has the job of release 0.4, with shell scripts for a supervisor.
 func (d *Database) runsScripts() bool {
 	return d.job != nil && memberTask(d.job).Config["command"] != supervisor
 }
 
-// undoSupervisor takes back what the job file has changed since release bbded222, so that only edits differ.
+// undoSupervisor takes back what the job file has changed since release 0.4, so that only edits differ.
 func (d *Database) undoSupervisor(job *api.Job) {
 	group, task, released := job.TaskGroups[0], memberTask(job), memberTask(d.job)
 	group.Constraints = slices.DeleteFunc(group.Constraints, func(c *api.Constraint) bool {

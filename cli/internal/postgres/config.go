@@ -99,7 +99,7 @@ func (d *Database) ReplaceKey(ctx context.Context, key map[string]string) error 
 func (d *Database) publish(ctx context.Context) (dbstatus.Database, error) {
 	const (
 		applyMax   = 10 * time.Minute // a restart waits for a checkpoint
-		renderTime = 5 * time.Second  // for which the scripts of release bbded222, which confirm nothing, are given time
+		renderTime = 5 * time.Second  // for which the scripts of release 0.4, which confirm nothing, are given time
 	)
 	_, before, err := d.Members()
 	if err != nil {
@@ -126,7 +126,7 @@ func (d *Database) publish(ctx context.Context) (dbstatus.Database, error) {
 	return nil, fail(refusal.ExitUnavailable, "`joule db status "+d.Name+"` shows each copy", "the change is stored, but the copies of %s haven't confirmed it", d.Name)
 }
 
-// adoptSettings takes over the parameters of a database that runs the scripts of release bbded222: those from ALTER
+// adoptSettings takes over the parameters of a database that runs the scripts of release 0.4: those from ALTER
 // SYSTEM, and those edited in its job.
 func (d *Database) adoptSettings(ctx context.Context) error {
 	if !d.runsScripts() || d.job.Meta[copiesMeta] == "" {

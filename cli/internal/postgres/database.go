@@ -24,7 +24,7 @@ const Task = "postgres"
 
 const (
 	variablePrefix = "nomad/jobs/"
-	copiesMeta     = "joule_copies" // the job file of c14ab20 lacks it, and the functions that Run needs
+	copiesMeta     = "joule_copies" // the job file of release 0.3 lacks it, and the functions that Run needs
 )
 
 // Client manages one customer's databases.

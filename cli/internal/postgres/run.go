@@ -60,7 +60,7 @@ func (d *Database) query(ctx context.Context, script string) ([]string, error) {
 	return strings.FieldsFunc(out.String(), func(r rune) bool { return r == '\n' }), err
 }
 
-// checkSupervised refuses what the scripts of release bbded222 can't do.
+// checkSupervised refuses what the scripts of release 0.4 can't do.
 func (d *Database) checkSupervised(ctx context.Context) error {
 	if err := d.CheckRunning(); err != nil {
 		return err

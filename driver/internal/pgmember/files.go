@@ -25,7 +25,7 @@ const (
 	logsDir       = "/alloc/logs"
 )
 
-// These outlive the task. Release bbded222 has the same layout.
+// These outlive the task. Release 0.4 has the same layout.
 const (
 	homeDir       = "/alloc/data/postgres"
 	copyFile      = homeDir + "/copy"     // the name of this copy
