@@ -6,8 +6,15 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 
 GO ?= go
-# Every go command gets -trimpath, also those that tests run, so that they share compiled packages.
-export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+# Every go command gets the same flags, also those that tests run, so that they share compiled packages.
+# With these tags, the programs (without cgo) and the tests (with cgo) get the same net and os/user.
+# Compiling is faster without debug information. DWARF=true keeps it.
+DWARF ?= false
+SHARED_TAGS := -tags=netgo,osusergo
+SHARED_FLAGS := -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=$(DWARF)
+export GOFLAGS := $(filter-out -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=%,$(shell $(GO) env GOFLAGS)) $(SHARED_FLAGS)
+# Nomad keeps the C library's resolver and user database.
+NOMAD_FLAGS := -tags=
 BIN ?= bin
 VERSION ?= 0.6.0
 LDFLAGS := -X github.com/joulecloud/joule/driver/release.number=$(VERSION)
@@ -90,7 +97,7 @@ tools: $(CLUSTER_TOOLS) $(TOOLS)/nfpm ## build nfpm, and Nomad and runc where PA
 
 $(TOOLS)/nomad: tools/nomad/go.mod tools/nomad/go.sum
 	@echo "building Nomad v1.6.2, for PATH has none: once, 3 to 10 minutes"
-	@cd tools/nomad && $(GO) build -v -o ../../$@ github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+	@cd tools/nomad && $(GO) build -v $(NOMAD_FLAGS) -o ../../$@ github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 	@touch $@
 
 $(TOOLS)/runc: tools/runc/go.mod tools/runc/go.sum
@@ -114,18 +121,19 @@ install: build ## install our binaries (PREFIX=/usr/local)
 # Packages are built with this Go, which has the current security fixes. Go fetches it like a module.
 RELEASE_GO ?= go1.27.3
 RELEASE := build/release
+NFPM = $(TOOLS)/nfpm $(if $(COMPRESSION),-compression $(COMPRESSION))
 
 .PHONY: release-programs
 release-programs:
 	GOTOOLCHAIN=$(RELEASE_GO) $(MAKE) build BIN=$(RELEASE)
-	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v $(NOMAD_FLAGS) -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 
 .PHONY: deb
 deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.6.0)
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
-		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
-		$(TOOLS)/nfpm -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
-		$(TOOLS)/nfpm -config tools/nfpm/server/nfpm.yaml -with tools/nfpm/server/nomad.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
+		$(NFPM) -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
+		$(NFPM) -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
+		$(NFPM) -config tools/nfpm/server/nfpm.yaml -with tools/nfpm/server/nomad.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
 
 PLATFORMS := linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 

@@ -18,7 +18,9 @@ test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc c
 	@$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
-RELEASED := bbded222
+RELEASED := 231bb36d
+# The upgrade guide is tried from 0.4, so that it takes the steps for 0.4 and for 0.5.
+UPGRADE_FROM := bbded222
 RELEASED_PLUGIN := $(TOOLS)/nomad-driver-joule-$(RELEASED)
 
 $(RELEASED_PLUGIN):
@@ -81,9 +83,9 @@ $(ROOTS)/postgres.tar.gz:
 	@$(call need,debootstrap,debootstrap)
 	mkdir -p $(ROOTS) && tools/postgres-root.sh $@.new && mv $@.new $@
 
-# The last release's packages, with a version below today's. GIT_DIR gives them a date.
+# An earlier release's packages, with a version below today's. GIT_DIR gives them a date.
 $(ROOTS)/released: $(TOOLS)/nfpm
-	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive $(RELEASED) | tar -x -C "$$source" && \
+	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive $(UPGRADE_FROM) | tar -x -C "$$source" && \
 		GIT_DIR=$$(git rev-parse --absolute-git-dir) $(MAKE) -C "$$source" deb VERSION=0.0.1 TOOLS=$(CURDIR)/$(TOOLS) -o $(CURDIR)/$(TOOLS)/nfpm && \
 		mkdir -p $@ && mv "$$source"/build/*.deb $@
 
@@ -91,6 +93,12 @@ $(ROOTS)/released: $(TOOLS)/nfpm
 test-fresh: deb $(addprefix $(ROOTS)/,bookworm trixie postgres.tar.gz released) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
 	$(GO) test -v -count=1 -timeout 45m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
+
+.PHONY: test-hostile
+test-hostile: $(TOOLS)/gotest $(ROOTS)/bookworm ## run hostile jobs on hosts that have joined, with the packaged Nomad and a current one; needs root and what test-full installs
+	@$(call need,systemd-nspawn ip,systemd-container iproute2)
+	$(MAKE) deb RELEASE_GO=local COMPRESSION=none
+	$(GOTEST) -count=1 -timeout 20m -run TestHostileJobs ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
 .PHONY: test-bare
 test-bare: ## run the README's two commands in a fresh clone, on a bare Debian 12 with Go, gcc and make (CACHES=1 lends it Go's caches); needs root

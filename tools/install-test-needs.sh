@@ -17,6 +17,7 @@ packages=(
 	postgresql postgresql-client pgbackrest redis-server mariadb-client-core mariadb-server-core
 	nginx-light haproxy # what the demos compare the gateway with
 	rclone              # and a run's transfers from and to a bucket
+	debootstrap systemd-container # bare machines for hostile jobs
 	spin                # the model of failovers
 )
 command -v npm >/dev/null || packages+=(npm)

@@ -53,7 +53,7 @@ steps_in_background() {
 	step '10 s' sim-capacity POOLS=100
 	step '1 minute' model ARGS=quick
 	step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
-	step '30 s' terraform-provider build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex
+	step '30 s' terraform-provider build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex build/roots/bookworm
 	return $status
 }
 
@@ -76,26 +76,41 @@ wait $background || status=1
 trap - EXIT
 cat $background_log
 
-# These steps mostly wait, so two run at a time. The demo is too short for its figures to mean anything.
+# begin_beside FUNCTION runs steps that mostly wait beside the following ones, until end_beside.
 beside_log=build/test-full.beside.log
-set -m # gives them a process group, which the trap ends
-(
-	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s'
+begin_beside() {
+	set -m # gives them a process group, which the trap ends
+	(
+		"$1"
+		exit $status
+	) >$beside_log 2>&1 </dev/null &
+	beside=$!
+	set +m
+	trap 'kill -- -$beside 2>/dev/null' EXIT
+}
+
+end_beside() {
+	wait $beside || status=1
+	trap - EXIT
+	cat $beside_log
+}
+
+wan_and_cashier() {
+	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s' # too short for its figures to mean anything
 	step '1 minute' test-cashier
-	exit $status
-) >$beside_log 2>&1 </dev/null &
-beside=$!
-set +m
-trap 'kill -- -$beside 2>/dev/null' EXIT
+}
+begin_beside wan_and_cashier
 step '2 minutes' test-terraform
 step '30 s' test-interop
-wait $beside || status=1
-trap - EXIT
-cat $beside_log
+end_beside
 
 step '10 s' bench-starts STARTS=1000 # too few for a figure
 step '6 minutes' race EXCEPT="$computing" RESULTS=
+
+hostile_jobs() { step '6 minutes' test-hostile; }
+begin_beside hostile_jobs
 step '3 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
+end_beside
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
 build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1

@@ -120,6 +120,9 @@ func TestEveryCommand(t *testing.T) {
 		if strings.HasPrefix(name, "gateway ") || name == "host country" || name == "host locations" {
 			continue // they need real servers and gateways: see TestGatewaysJoinAndLeave in cli/joule, and TestWorld in cli/e2e
 		}
+		if name == "nomad-guard" {
+			continue // its arguments are Nomad's: see testdata/usage.txt, and TestHostileJobs in tools/freshmachine
+		}
 		if name == "market" {
 			continue // it needs Nomad and hosts: see TestMarket in cli/e2e
 		}

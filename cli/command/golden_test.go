@@ -218,6 +218,10 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 			}
 			return nil
 		},
+		GuardNomad: func(_ context.Context, config string, nomad []string) error {
+			_, err := fmt.Fprintf(errs, "%q ran under the guard of %s\n", nomad, config)
+			return err
+		},
 		RunRelay: func(_ context.Context, config string, check bool) error {
 			if check {
 				return nil

@@ -37,7 +37,7 @@ var manuals = map[string]string{
 	"stake add": "docs/reference/supplier-commands.md", "stake unbond": "docs/reference/supplier-commands.md", "stake show": "docs/reference/supplier-commands.md",
 	"fine list": "docs/reference/supplier-commands.md", "fine show": "docs/reference/supplier-commands.md", "fine appeal": "docs/reference/supplier-commands.md",
 	"pause": "docs/reference/supplier-commands.md", "resume": "docs/reference/supplier-commands.md",
-	"hostd": "docs/reference/supplier-commands.md", "relay": "docs/reference/supplier-commands.md", "task": "docs/reference/supplier-commands.md", "doctor": "docs/reference/supplier-commands.md",
+	"hostd": "docs/reference/supplier-commands.md", "nomad-guard": "docs/reference/supplier-commands.md", "relay": "docs/reference/supplier-commands.md", "task": "docs/reference/supplier-commands.md", "doctor": "docs/reference/supplier-commands.md",
 }
 
 func manualOf(command string) string {

@@ -13,7 +13,6 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/confinement"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -148,11 +147,8 @@ plugin "nomad-driver-joule" {
 	if err != nil {
 		return err
 	}
-	confined := filepath.Join(h.dir, confinement.FileName)
-	if err := writeFile(confined, "%s", confinement.ClientConfig); err != nil {
-		return err
-	}
-	h.Agent = c.process("nomad-client-"+h.Name, c.cfg.Nomad, "agent", "-config", file, "-config", confined)
+	h.Agent = c.process("nomad-client-"+h.Name, c.cfg.Joule, "nomad-guard", "-config", h.ConfigFile(), "--", c.cfg.Nomad, "agent", "-config", file)
+	h.Agent.guarded = true
 	h.Agent.link = h.Link
 	return nil
 }

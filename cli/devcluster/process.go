@@ -30,6 +30,7 @@ type Process struct {
 	link *Link  // whose network it is in; nil: this machine's
 
 	attached bool // the kernel kills it when this process ends
+	guarded  bool // the command is a guard, and the daemon is its child
 
 	mu     sync.Mutex
 	cmd    *exec.Cmd
@@ -132,6 +133,19 @@ func (p *Process) Died() error {
 
 // Pid is the process's id; 0 before Start.
 func (p *Process) Pid() int {
+	started := p.startedPid()
+	if !p.guarded || !p.Running() {
+		return started
+	}
+	family := withDescendants([]int{started})
+	if len(family) == 1 { // the guard is starting or ending
+		return started
+	}
+	return family[1]
+}
+
+// startedPid is the id of the command that Start has run.
+func (p *Process) startedPid() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd == nil {
@@ -143,12 +157,12 @@ func (p *Process) Pid() int {
 // Family are the processes that this one and its earlier runs started, and theirs,
 // as far as these keep their environment: an agent's plugin outlives it.
 func (p *Process) Family() []int {
-	own := p.Pid()
+	own, guard := p.Pid(), p.startedPid()
 	var pids []int
 	files, _ := filepath.Glob("/proc/[0-9]*/environ")
 	for _, f := range files {
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(f)))
-		if b, readErr := os.ReadFile(f); errors.Join(err, readErr) == nil && pid != own && strings.Contains("\x00"+string(b), "\x00"+tmpVariable+p.tmp+"\x00") {
+		if b, readErr := os.ReadFile(f); errors.Join(err, readErr) == nil && pid != own && pid != guard && strings.Contains("\x00"+string(b), "\x00"+tmpVariable+p.tmp+"\x00") {
 			pids = append(pids, pid)
 		}
 	}
@@ -164,6 +178,13 @@ func (p *Process) Done() <-chan struct{} {
 
 // Signal sends a signal to the process, not to its children.
 func (p *Process) Signal(sig os.Signal) error {
+	if pid := p.Pid(); pid != p.startedPid() && sig != syscall.SIGTERM { // a guard passes SIGTERM on
+		daemon, err := os.FindProcess(pid)
+		if err != nil {
+			return err
+		}
+		return daemon.Signal(sig)
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd == nil {

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/confinement"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -211,8 +210,10 @@ func TestPackage(t *testing.T) {
 	start()
 	eventually(t, 20*time.Second, "the next hostd's answer", answers)
 
-	// A Nomad client that an older joule join has set up is confined by the upgrade.
+	// A Nomad client that an older joule join has set up gets its guard from the upgrade.
+	const dropIn = "etc/systemd/system/nomad.service.d/joule.conf"
 	d.write("etc/joule/nomad/client.hcl", "")
+	d.write(dropIn, "[Service]\nExecStart=\nExecStart=/usr/local/bin/nomad agent -config /etc/joule/nomad\n")
 
 	// An upgrade leaves hostd, the configuration and the link alone.
 	if out := d.dpkg("-i", second); strings.Contains(out, "edit /etc/joule") {
@@ -227,10 +228,11 @@ func TestPackage(t *testing.T) {
 	if !d.exists(link) {
 		t.Error("the upgrade took the plugin's link")
 	}
-	if got, err := os.ReadFile(d.path("etc/joule/nomad/" + confinement.FileName)); string(got) != confinement.ClientConfig {
-		t.Errorf("the Nomad client's confinement after the upgrade: got %q, %v", got, err)
+	const guarded = "\nExecStart=/usr/bin/joule nomad-guard -config /etc/joule/hostd.hcl -- /usr/local/bin/nomad agent -config /etc/joule/nomad\n"
+	if got, err := os.ReadFile(d.path(dropIn)); !strings.Contains(string(got), guarded) {
+		t.Errorf("the Nomad client's unit after the upgrade: got %q, %v", got, err)
 	}
-	succeed(t, os.RemoveAll(d.path("etc/joule/nomad")))
+	succeed(t, errors.Join(os.RemoveAll(d.path("etc/joule/nomad")), os.Remove(d.path(dropIn))))
 	if v := d.dpkg("--status", "joule"); !strings.Contains(v, "Version: "+newerVersion) {
 		t.Errorf("status after the upgrade:\n%s", v)
 	}

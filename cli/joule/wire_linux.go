@@ -32,6 +32,7 @@ func addLinuxCommands(d *command.Deps) {
 	d.FetchBackup = fetchBackup
 	d.RunGateway, d.RunCashier = runGateway, runCashier
 	d.RunHostd, d.RunRelay, d.RunDoctor = runHostd, runRelay, runDoctor
+	d.GuardNomad = guardNomad
 	d.PublicKey, d.Hostd, d.HostCluster = publicKey, dialHostd, hostCluster
 	d.Join, d.Leave = hostSetup(join.Join), hostSetup(join.Leave)
 	d.RunDev = func(ctx context.Context, args []string) error { return devcluster.Dev(ctx, args, os.Stdout, os.Stderr) }
@@ -106,6 +107,10 @@ func runHostd(ctx context.Context, configPath string, check bool) error {
 		return command.Conflict(err)
 	}
 	return err
+}
+
+func guardNomad(ctx context.Context, configPath string, nomad []string) error {
+	return hostd.GuardNomad(ctx, configPath, nomad, logger(slog.LevelInfo))
 }
 
 // defaultNomadAddr is where a Nomad agent listens unless it is told otherwise.

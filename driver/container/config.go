@@ -59,6 +59,7 @@ type Isolation struct {
 	AllowPaths    []string // host paths that jobs may mount, with everything below them
 	OpenSMTP      bool     // groups may send mail to the internet
 	Bandwidth     int64    // bytes a second in each direction, for all groups together; 0: no limit
+	NomadGuardOff bool     // tasks run even if the Nomad client isn't guarded
 }
 
 // DefaultImages returns the default settings, which allow every registry.

@@ -254,7 +254,7 @@ func (r *Runner) Launch(ctx context.Context, dir, containerID string, req *hosta
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(limitSecrets(req.SecretsDir), closeAllocation(req), followHostMTU(req.NetworkPath)); err != nil {
+	if err := errors.Join(limitSecrets(req.SecretsDir), protectSecrets(req), closeAllocation(req), followHostMTU(req.NetworkPath)); err != nil {
 		return nil, err
 	}
 	t.NoSetUID = exposesSetUID(r.cfg.Isolation.writableRoots(req, t))

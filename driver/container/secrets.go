@@ -6,6 +6,9 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/nofollow"
 )
 
 // secretsFiles is how many files a task may have in its /secrets.
@@ -31,6 +34,18 @@ func limitSecrets(dir string) error {
 	keep := uintptr(s.Flags) & (unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC | unix.MS_NOATIME)
 	if err := unix.Mount("", dir, "", unix.MS_REMOUNT|keep, fmt.Sprintf("nr_inodes=%d", secretsFiles)); err != nil {
 		return fmt.Errorf("secrets_dir: limit the files in %q: %w", dir, err)
+	}
+	return nil
+}
+
+// protectSecrets gives a task's secrets the protection of its allocation's directory, which a new tmpfs doesn't
+// inherit. No link can be there yet, since only this task gets that tmpfs.
+func protectSecrets(req *hostapi.StartRequest) error {
+	if req.SecretsDir == "" || !nofollow.IsProtected(req.AllocDir) || nofollow.IsProtected(req.SecretsDir) {
+		return nil
+	}
+	if err := nofollow.Protect(req.SecretsDir); err != nil {
+		return fmt.Errorf("secrets_dir: %w", err)
 	}
 	return nil
 }

@@ -35,6 +35,7 @@ func checkRunning(ctx context.Context, e *examination) {
 		e.ok("running", "%s", found)
 	}
 	e.reportProblems(info)
+	e.checkNomadGuard(info)
 	e.checkPauseAndSleep(info)
 	e.checkReceipts(info)
 	if info.ImagesFault != "" && !e.alreadyReported(info.ImagesFault) {
@@ -80,7 +81,7 @@ func (e *examination) checkRelays(info *hostapi.HostInfo) {
 func (e *examination) reportProblems(info *hostapi.HostInfo) {
 	for _, p := range info.Problems {
 		switch {
-		case p == info.Pause.Problem():
+		case p == info.Pause.Problem(), p == info.NomadGuardFault:
 		case e.alreadyReported(p), strings.HasPrefix(p, "settlement doesn't hear this host"): // see checkSessions
 		case strings.HasSuffix(p, "it has no offer"), strings.HasSuffix(p, "it is not enrolled"):
 			e.fail("problems", seeAbove+"about the servers", "%s", p)

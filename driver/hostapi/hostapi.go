@@ -258,6 +258,9 @@ type HostInfo struct {
 	Buckets      bool `json:"buckets,omitempty"`        // hostd copies tasks' files from and to buckets
 	Postgres     bool `json:"postgres,omitempty"`       // members of pools get PostgreSQL's supervisor
 
+	NomadGuard      bool   `json:"nomad_guard,omitempty"`       // the Nomad client gives a job no way to the host's files
+	NomadGuardFault string `json:"nomad_guard_fault,omitempty"` // why it does; one of Problems unless the supplier allows that
+
 	// OnlineSince is since when settlement servers answer without a break; zero: none has yet.
 	OnlineSince time.Time `json:"online_since,omitzero"`
 

@@ -25,6 +25,7 @@ type imagesFile struct {
 type isolationFile struct {
 	UserNamespace *string  `hcl:"user_namespace"`
 	Seccomp       *string  `hcl:"seccomp"`
+	NomadGuard    *string  `hcl:"nomad_guard"`
 	CapAllow      []string `hcl:"cap_allow,optional"`
 	PidsMax       *int64   `hcl:"pids_max"`
 	DiskMax       *string  `hcl:"disk_max"`
@@ -68,6 +69,13 @@ func (f *isolationFile) read(c *container.Isolation, faults *Faults) {
 	}
 	if f.Seccomp != nil {
 		c.Seccomp = container.Demand(*f.Seccomp)
+	}
+	if f.NomadGuard != nil {
+		demand := container.Demand(*f.NomadGuard)
+		if demand != container.Required && demand != container.Off {
+			faults.add("isolation.nomad_guard: must be \"required\" or \"off\" (got %q)", demand)
+		}
+		c.NomadGuardOff = demand == container.Off
 	}
 	if f.PidsMax != nil {
 		c.PidsMax = *f.PidsMax

@@ -428,6 +428,7 @@ func newRig(t *testing.T) *rig {
 	r.cfg.Host = "h1"
 	r.cfg.Servers = []string{r.srv.URL()}
 	r.cfg.AllowHostRoot, r.cfg.AllowHostNetwork = true, true
+	r.cfg.Isolation.NomadGuardOff = true // these tests have no Nomad client
 	r.cfg.Checkpoint = 30 * time.Millisecond
 	r.cfg.setPaths()
 	pub, err := PublicKey(r.cfg.DataDir)

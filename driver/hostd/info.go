@@ -129,6 +129,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		NetworkFault:    r.Network,
 		UsersFault:      d.relays.usersFault(),
 	}
+	d.addGuardState(info)
 	info.SleepFault, _ = d.sleepFault.Load().(string)
 	info.ReceiptFaults = d.paycheck.Faults()
 	info.Pause = d.pauseState()

@@ -160,6 +160,9 @@ func launchRealRig(t *testing.T, runc string, extra ...string) *realRig {
 			more = strings.Replace(more, "isolation {\n", fmt.Sprintf("isolation {\n  %s = \"auto\"\n", means), 1)
 		}
 	}
+	if !strings.Contains(more, "nomad_guard =") { // they have no Nomad client either
+		more = strings.Replace(more, "isolation {\n", "isolation {\n  nomad_guard = \"off\"\n", 1)
+	}
 	text := fmt.Sprintf("data_dir = %q\nhost = \"h1\"\nservers = [%q]\nshim = %q\nallow_host_root = true\ncheckpoint = \"100ms\"\n%s",
 		r.cfg.DataDir, r.srv.URL(), shimPath, more)
 	if err := os.WriteFile(r.config, []byte(text), 0o600); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/internal/confinement"
 )
 
 const (
@@ -67,6 +68,9 @@ func (d *daemon) check(req *hostapi.StartRequest) error {
 	}
 	if req.NetworkHost && !d.cfg.AllowHostNetwork {
 		return apiError(hostapi.ErrRefused, "network: must be a bridge (mode = \"bridge\" in the group's network block): the supplier of host %q doesn't share the host's own (allow_host_network is false in its hostd configuration)", d.cfg.Host)
+	}
+	if err := d.checkGuarded(req); err != nil {
+		return err
 	}
 	if err := d.runner.Check(req, hostapi.ContainerID(req.ID)); err != nil {
 		return apiError(hostapi.ErrInvalid, "%v", err)
@@ -151,6 +155,9 @@ func validateStart(req *hostapi.StartRequest) error {
 		if f.v < 0 || f.v > 64<<20 {
 			bad("%s: must be from 0 to %d (got %d)", f.name, 64<<20, f.v)
 		}
+	}
+	if err := confinement.CheckTaskName(req.Task); err != nil && req.Task != "" {
+		bad("task: %w", err)
 	}
 	if err := gpu.CheckUUIDs("devices", req.Devices); err != nil {
 		errs = append(errs, err)

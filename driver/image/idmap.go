@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/nofollow"
 	"github.com/joulecloud/joule/driver/unmount"
 )
 
@@ -163,6 +164,9 @@ func bindMapped(source, target string, ns *os.File, attrs uint64) error {
 	}
 	defer unix.Close(fd)
 	attr := &unix.MountAttr{Attr_set: attrs, Propagation: unix.MS_PRIVATE}
+	if nofollow.IsProtected(source) { // a task follows its own links, and they can't leave its root
+		attr.Attr_clr = unix.MOUNT_ATTR_NOSYMFOLLOW
+	}
 	if ns != nil {
 		attr.Attr_set |= unix.MOUNT_ATTR_IDMAP
 		attr.Userns_fd = uint64(ns.Fd())

@@ -3,6 +3,7 @@ package join
 import (
 	"bytes"
 	"context"
+	_ "embed" // for nomadDropInText
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,7 +17,6 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
 
-	"github.com/joulecloud/joule/internal/confinement"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -38,28 +38,10 @@ Description=Nomad client (brings this machine its tasks)
 WantedBy=multi-user.target
 `
 
-// nomadDropInText takes Nomad's program.
-const nomadDropInText = `# Written by joule join.
-[Unit]
-Wants=network-online.target
-After=network-online.target
-ConditionPathExists=/usr/bin/nomad-driver-joule
-StartLimitIntervalSec=0
-
-[Service]
-Type=exec
-User=root
-ExecStart=
-ExecStart=%s agent -config ` + nomadDir + `
-# Tasks outlive the client.
-KillMode=process
-KillSignal=SIGINT
-Restart=always
-RestartSec=2s
-LimitNOFILE=1048576
-TasksMax=infinity
-OOMScoreAdjust=-900
-`
+// nomadDropInText has @NOMAD@ in place of Nomad's program. The package ships the same file, and writes it at an upgrade.
+//
+//go:embed nomad.conf
+var nomadDropInText string
 
 var nomadConfig = template.Must(template.New("").Funcs(template.FuncMap{
 	"quote": func(s string) string { return string(hclwrite.TokensForValue(cty.StringVal(s)).Bytes()) },
@@ -165,8 +147,8 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 		Host, CNI, Reserved, Subnet string
 		Plugins                     []string
 	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), subnet.String(), plugins})
-	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: fmt.Appendf(nil, nomadDropInText, nomadProgram(ctx))}
-	files[filepath.Join(nomadDir, confinement.FileName)] = []byte(confinement.ClientConfig)
+	dropIn := strings.Replace(nomadDropInText, "@NOMAD@", nomadProgram(ctx), 1)
+	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: []byte(dropIn)}
 	if len(client.CaPem) > 0 {
 		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/confinement"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 )
@@ -148,6 +149,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	// A hostd that is older than the plugin doesn't say.
 	if info.StrictCap {
 		flag(".strict_cap", true)
+	}
+	if info.NomadGuard {
+		fp.Attributes[confinement.GuardAttribute] = boolAttr(true)
 	}
 	if info.Metering != "" {
 		set(".metering", info.Metering)

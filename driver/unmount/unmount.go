@@ -15,16 +15,12 @@ import (
 // Below unmounts what is mounted at or below dir in our mount namespace, the last
 // mount first. dir may be reached through symbolic links.
 func Below(dir string) error {
-	b, err := os.ReadFile("/proc/self/mountinfo")
+	mounted, err := List(dir)
 	if err != nil {
-		return fmt.Errorf("list mounts: %w", err)
-	}
-	// The kernel lists mounts by paths without links.
-	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
-		dir = filepath.Join(parent, filepath.Base(dir))
+		return err
 	}
 	var errs []error
-	for _, p := range slices.Backward(points(string(b), dir)) {
+	for _, p := range slices.Backward(mounted) {
 		err := unix.Unmount(p, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 		alreadyGone := errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT)
 		if err != nil && !alreadyGone {
@@ -32,6 +28,19 @@ func Below(dir string) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// List returns the mount points at or below dir, in the order of mounting.
+func List(dir string) ([]string, error) {
+	b, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, fmt.Errorf("list mounts: %w", err)
+	}
+	// The kernel lists mounts by paths without links.
+	if parent, err := filepath.EvalSymlinks(filepath.Dir(dir)); err == nil {
+		dir = filepath.Join(parent, filepath.Base(dir))
+	}
+	return points(string(b), dir), nil
 }
 
 // points finds the mount points at or below dir, in the order of mounting.

@@ -1,4 +1,5 @@
-# Joule replaces this file. The Nomad client renders customers' templates and registers their services as root,
+# `joule nomad-guard` adds this file to the configuration of a host's Nomad client.
+# The Nomad client renders customers' templates and registers their services as root,
 # outside any container. These settings keep it away from this machine's own services and files.
 client {
   template {
@@ -15,7 +16,11 @@ client {
     ]
   }
 
-  # A template that the servers can't check runs only on hosts with this.
+  artifact {
+    http_read_timeout = "10m"
+  }
+
+  # Jobs that were submitted to Joule 0.5 may ask for this.
   meta {
     joule_confined = "true"
   }
@@ -26,4 +31,9 @@ consul {
   address          = "unix:///dev/null"
   auto_advertise   = false
   client_auto_join = false
+}
+
+# Any task can read the client's metrics at secrets/api.sock, and their labels would name its neighbours.
+telemetry {
+  filter_default = false
 }

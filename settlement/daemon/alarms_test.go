@@ -66,7 +66,7 @@ var ignoredService = map[string]string{
 	"/v1/job/web/allocations": "[]",
 	"/v1/allocations":         `[{"ID": "w1", "Namespace": "acme", "JobID": "web", "NodeID": "n1", "DesiredStatus": "run", "ClientStatus": "pending", "CreateTime": 1}]`,
 	"/v1/nodes": `[{"ID": "n1", "Status": "ready", "NodeResources": {},
-		"Drivers": {"joule": {"Healthy": true, "Attributes": {"driver.joule.host": "h1", "driver.joule.guarded_downloads": "true"}}}}]`,
+		"Drivers": {"joule": {"Healthy": true, "Attributes": {"driver.joule.host": "h1", "driver.joule.guarded_downloads": "true", "driver.joule.nomad_guard": "true"}}}}]`,
 }
 
 func newDrill(t *testing.T) *drill {

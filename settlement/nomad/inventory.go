@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/confinement"
 )
 
 // Amount is a quantity of a machine's resources.
@@ -33,6 +35,7 @@ type Node struct {
 	Down      bool   // its owner has switched it off during a pause
 	Aside     bool   // see SetAside
 	Direct    bool   // its client connects to Nomad itself, not through a settlement server
+	Unguarded bool   // its client doesn't run under `joule nomad-guard`
 	GPUs      int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel  string
 	Throttles bool // no task gets more CPU than it reserves
@@ -98,6 +101,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 		Total: Amount{MilliCores: int64(has.Cpu.TotalCpuCores) * 1000, MemoryMiB: has.Memory.MemoryMB}, Allocs: map[string]Amount{}, Jobs: map[JobID]int{}}
 	n.Aside, n.GPUModel = isAside(s), d.Attributes["driver.joule.gpu.model"]
 	n.Direct = d.Attributes["driver.joule.guarded_downloads"] == "" // only the settlement servers set it
+	n.Unguarded = d.Attributes[confinement.GuardAttribute] != "true"
 	n.ID, n.Supplier = s.ID, d.Attributes["driver.joule.supplier"]
 	n.Throttles = d.Attributes["driver.joule.isolation.cpu_hard_limit"] == "true"
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])

@@ -104,8 +104,8 @@ func describeExclusion(why string) string {
 		return "whose joule is too old to keep a task within --max-hourly"
 	case strings.HasPrefix(why, "${attr.driver.joule.guarded_downloads}"):
 		return "whose joule is too old for artifacts"
-	case strings.HasPrefix(why, confinement.Attribute):
-		return "whose Nomad client lacks confinement.hcl, which a template with a source needs"
+	case strings.HasPrefix(why, confinement.Attribute), strings.HasPrefix(why, "${attr."+confinement.GuardAttribute+"}"):
+		return "not yet protected for templates, artifacts, payloads and identity files"
 	case strings.HasPrefix(why, needsConsul):
 		return `without Consul, which a service needs unless it has provider = "nomad"`
 	case strings.HasPrefix(why, needsVault):

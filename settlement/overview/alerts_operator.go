@@ -50,6 +50,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		o.stallAlerts(&a)
 		unplacedAlerts(&a, waits)
 		o.directHostsAlert(ctx, &a)
+		o.unguardedHostsAlert(ctx, &a, "")
 	}
 	return a.response(servers, hosts, gateways), ctx.Err()
 }

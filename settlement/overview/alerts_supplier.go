@@ -34,6 +34,7 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	if err != nil {
 		return nil, err
 	}
+	o.unguardedHostsAlert(ctx, &a, name)
 	if target := (&joulev1.Target{Kind: "stake", Supplier: name}); stake.Bonded < stake.Required {
 		a.add("stake_short", critical, target, "The stake is "+amount(stake.Required-stake.Bonded, ledger.JOULE)+" short, so no host gets new work.", stakeAdvice(name))
 	} else if n := hosts.states[hostStakeShort]; n > 0 {

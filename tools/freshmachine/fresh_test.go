@@ -29,7 +29,7 @@ func TestFreshMachines(t *testing.T) {
 // installServers sets three servers up, and returns the first, where the operator is logged in.
 func installServers(t *testing.T, n *network) *machine {
 	first := n.newMachine(t, "bookworm", "joule-server")
-	shell(t, "cp ../../build/bin/nomad '%s/usr/local/bin'; cp testdata/* '%[1]s/root'", first.root)
+	shell(t, "cp ../../build/bin/nomad '%s/usr/local/bin'; cp testdata/*.* '%[1]s/root'", first.root)
 	first.run(install+"; sh -e nomad-server.sh", "joule server init")
 	t.Log(first.run("joule server init --name s1 --address 10.77.0.1 --nomad $NOMAD_ADDR --nomad-ca-file $NOMAD_CACERT --nomad-token-file nomad.token", ".*by systemd.*"))
 	first.await("joule operator raft peers", "leader")

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestUpgradeGuide sets a region up with the last release's packages, and then follows docs/upgrade.md.
+// TestUpgradeGuide sets a region up with the packages of 0.4, and then follows docs/upgrade.md.
 func TestUpgradeGuide(t *testing.T) {
 	n := newNetwork(t)
 	withRelease := func(pkg string) *machine {
@@ -38,7 +38,9 @@ func TestUpgradeGuide(t *testing.T) {
 		m.run("grep -c 87600h /etc/joule/nomad-server/server.hcl", "^2")
 	}
 	// Hosts
-	host.run(install+"; ls /etc/joule/nomad/confinement.hcl", "")
+	first.await("joule status", "1 host isn't protected")
+	host.run(install, "")
+	host.await("joule doctor", "follows no task's links")
 	// From 0.4 or before
 	for _, m := range servers {
 		if m != first {

@@ -15,14 +15,15 @@ func main() {
 	config := flag.String("config", "nfpm.yaml", "configuration `FILE`")
 	target := flag.String("target", "", "the package's `FILE` (required)")
 	more := flag.String("with", "", "`FILE` with another name, description and dependencies, and more contents")
+	compression := flag.String("compression", "gzip", "`METHOD` for the package's files; none is quickest")
 	flag.Parse()
-	if err := run(*config, *more, *target); err != nil {
+	if err := run(*config, *more, *target, *compression); err != nil {
 		fmt.Fprintln(os.Stderr, "nfpm:", err)
 		os.Exit(1)
 	}
 }
 
-func run(config, more, target string) (err error) {
+func run(config, more, target, compression string) (err error) {
 	if target == "" || flag.NArg() > 0 {
 		return errors.New("usage: nfpm -config FILE -target FILE")
 	}
@@ -43,6 +44,7 @@ func run(config, more, target string) (err error) {
 		return err
 	}
 	info = nfpm.WithDefaults(info)
+	info.Deb.Compression = compression
 	if err := nfpm.PrepareForPackager(info, "deb"); err != nil {
 		return err
 	}

@@ -49,6 +49,9 @@ contents:
   - src: internal/confinement/confinement.hcl
     dst: /usr/share/joule/confinement.hcl
     file_info: {mode: 0644}
+  - src: driver/join/nomad.conf
+    dst: /usr/share/joule/nomad.conf
+    file_info: {mode: 0644}
   - src: tools/nfpm/files/joule-hostd.service
     dst: /usr/lib/systemd/system/joule-hostd.service
     file_info: {mode: 0644}

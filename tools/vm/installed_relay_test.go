@@ -39,7 +39,7 @@ func TestInstalledRelay(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv.Enroll("h1", host)
-	config := fmt.Sprintf("data_dir = \"/var/lib/joule\"\nhost = \"h1\"\nservers = [%q]\nallow_host_root = true\n", srv.URL())
+	config := fmt.Sprintf("data_dir = \"/var/lib/joule\"\nhost = \"h1\"\nservers = [%q]\nallow_host_root = true\n"+withoutNomad, srv.URL())
 	if err := os.WriteFile("/etc/joule/hostd.hcl", []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -63,7 +63,7 @@ func TestInstalledUnit(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv.Enroll("h1", key)
-	config := fmt.Sprintf("data_dir = \"/var/lib/joule\"\nhost = \"h1\"\nservers = [%q]\nallow_host_root = true\ncheckpoint = \"500ms\"\n", srv.URL())
+	config := fmt.Sprintf("data_dir = \"/var/lib/joule\"\nhost = \"h1\"\nservers = [%q]\nallow_host_root = true\ncheckpoint = \"500ms\"\n"+withoutNomad, srv.URL())
 	if err := os.WriteFile("/etc/joule/hostd.hcl", []byte(config), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -157,3 +157,6 @@ func TestInstalledUnit(t *testing.T) {
 		t.Error("a purge left /var/lib/joule")
 	}
 }
+
+// withoutNomad is a part of hostd.hcl for tests that start tasks themselves.
+const withoutNomad = "isolation {\n  nomad_guard = \"off\"\n}\n"

@@ -36,5 +36,8 @@ func Commands(b *frame.Builder) []*cli.Command {
 	if b.Deps.RunRelay != nil {
 		commands = append(commands, relayCommand(b))
 	}
+	if b.Deps.GuardNomad != nil {
+		commands = append(commands, nomadGuardCommand(b))
+	}
 	return commands
 }

@@ -65,3 +65,21 @@ func relayCommand(b *frame.Builder) *cli.Command {
 	return daemonCommand(b, b.Deps.RunRelay, frame.Leaf{Name: "relay", Usage: "relay connections from gateways to this host's tasks",
 		Description: "Started by hostd or systemd. On SIGHUP it starts a new process, and the old process exits after its last connection closes. Example: joule relay -config /etc/joule/hostd.hcl"}, "hostd's configuration `FILE` (required)")
 }
+
+func nomadGuardCommand(b *frame.Builder) *cli.Command {
+	return b.Command(frame.Leaf{Name: "nomad-guard", Usage: "run this host's Nomad client, and protect the machine from what jobs make it do",
+		Description: "`joule join` sets it up. Example: joule nomad-guard -config /etc/joule/hostd.hcl -- nomad agent -config /etc/nomad.d",
+		Args:        []string{"[COMMAND…]"},
+		Flags:       []cli.Flag{&cli.StringFlag{Name: "config", Usage: "hostd's configuration `FILE` (required)"}},
+		Run: func(in *frame.Invocation) error {
+			config, err := in.Required("config")
+			if err != nil {
+				return err
+			}
+			command := in.CLI.Args().Slice()
+			if len(command) < 2 || command[1] != "agent" {
+				return frame.Invalid(fmt.Errorf("COMMAND: must be Nomad's, such as `-- nomad agent -config /etc/nomad.d` (got %q)", command))
+			}
+			return b.Deps.GuardNomad(in.CLI.Context, config, command)
+		}})
+}

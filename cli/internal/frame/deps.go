@@ -61,6 +61,8 @@ type Deps struct {
 	// RunRelay carries users' connections to this host's tasks until ctx ends or another
 	// one has taken over.
 	RunRelay func(ctx context.Context, configPath string, check bool) error
+	// GuardNomad runs a host's Nomad client, whose command line is given, until that ends.
+	GuardNomad func(ctx context.Context, configPath string, command []string) error
 	// RunGateway runs a gateway until ctx ends; with check it only reads and
 	// validates the configuration.
 	RunGateway func(ctx context.Context, configPath string, check bool) error

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/templatecost"
 )
 
 // Driver is the only task driver that runs customers' tasks.
@@ -51,7 +53,7 @@ func Admit(job *api.Job, p Policy) ([]string, error) {
 	}
 	for _, group := range job.TaskGroups {
 		requireGuardedDownloads(group)
-		requireConfinedHosts(group)
+		requireGuardedClients(group)
 		requireThrottlingHosts(job, group)
 		for _, warning := range slices.Concat(avoidConsul(group), groupWarnings(job, group)) {
 			warnings = append(warnings, within("group", value(group.Name))+warning)
@@ -104,11 +106,12 @@ func Check(job *api.Job, p Policy) error {
 	if job.Multiregion != nil {
 		return refuse("multiregion", "isn't supported: submit the job to each region")
 	}
+	templates := templatecost.WithLeastData()
 	for _, group := range job.TaskGroups {
 		if group == nil {
 			return refuse("group", "must not be null")
 		}
-		if err := checkGroup(job, group, p); err != nil {
+		if err := checkGroup(job, group, p, templates); err != nil {
 			return prefixed(within("group", value(group.Name)), err)
 		}
 	}
@@ -133,7 +136,7 @@ func prefixed(prefix string, err error) error {
 // shutdownDelayMax bounds how long a stopped allocation keeps its room.
 const shutdownDelayMax = 5 * time.Minute
 
-func checkGroup(job *api.Job, group *api.TaskGroup, p Policy) error {
+func checkGroup(job *api.Job, group *api.TaskGroup, p Policy, templates *templatecost.Estimator) error {
 	if count := value(group.Count); count < 0 || count > countMax {
 		return refuse("count", "must be from 0 to %d (got %d)", countMax, count)
 	}
@@ -167,14 +170,14 @@ func checkGroup(job *api.Job, group *api.TaskGroup, p Policy) error {
 		if task == nil {
 			return refuse("task", "must not be null")
 		}
-		if err := checkTask(task, ports, p); err != nil {
+		if err := checkTask(task, ports, p, templates); err != nil {
 			return prefixed(within("task", task.Name), err)
 		}
 	}
 	return checkLifecycles(group)
 }
 
-func checkTask(task *api.Task, ports []string, p Policy) error {
+func checkTask(task *api.Task, ports []string, p Policy, templates *templatecost.Estimator) error {
 	switch {
 	case task.Driver != Driver:
 		return refuse("driver", `must be %q, "docker" or "podman" (got %.64q)`, Driver, task.Driver)
@@ -204,11 +207,14 @@ func checkTask(task *api.Task, ports []string, p Policy) error {
 		}
 	}
 	for _, template := range task.Templates {
-		if err := checkTemplate(template); err != nil {
+		if err := checkTemplate(template, templates); err != nil {
 			return err
 		}
 	}
 	if err := checkIdentities(task.Identities); err != nil {
+		return err
+	}
+	if err := CheckPaths(task); err != nil {
 		return err
 	}
 	return checkServices(task.Services, ports)

@@ -32,6 +32,13 @@ func CheckArtifact(source string, options map[string]string) error {
 	if strings.Contains(plain, "${") {
 		return refuse("artifact.source", "may use no variables but ${attr.NAME} (got %.100q)", source)
 	}
+	// The download's file name, and the part of an archive after //, become paths on the host.
+	_, inArchive, _ := strings.Cut(u.Path, "//")
+	for _, name := range append(u.Query()["filename"], options["filename"], inArchive) {
+		if slices.Contains(strings.Split(name, "/"), "..") {
+			return refuse("artifact", "a file name must have no \"..\" (got %.100q)", name)
+		}
+	}
 	checksums := u.Query()["checksum"]
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		if strings.Contains(name+options[name], "${") {
@@ -65,7 +72,7 @@ func CheckGuarded(job *api.Job) error {
 		if downloads(group) && !requires(group, guardedDownloads) {
 			return refuse(within("group", value(group.Name))+"artifact", "this version of the job didn't come through Joule: submit its file again")
 		}
-		if needsConfinement(group) && !requires(group, confinement.Attribute) {
+		if hasUncheckedTemplate(group) && !requires(group, confinement.Attribute) && !requires(group, guardedClient) {
 			return refuse(within("group", value(group.Name))+"template", "this version of the job could run on hosts that don't confine it: submit its file again")
 		}
 	}

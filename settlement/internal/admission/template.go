@@ -1,15 +1,13 @@
 package admission
 
 import (
-	"cmp"
+	"errors"
 	"maps"
 	"slices"
-	"strings"
-	"text/template/parse"
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/internal/confinement"
+	"github.com/joulecloud/joule/internal/templatecost"
 )
 
 // deniedFunctions are the template functions that would reach the supplier's own services and files, since the
@@ -28,99 +26,59 @@ var deniedFunctions = []struct {
 	{"can crash the host's Nomad client: use the template action", []string{"executeTemplate"}},
 }
 
-// actionsMax bounds the templates that are parsed here. The parser's stack grows with the nesting of actions.
-const actionsMax = 1000
+// templateCostMax bounds what a job's templates may cost by their own text. Hosts bound the rest: see package nomadguard.
+const templateCostMax = 16 << 20
 
-// isCheckable reports whether admission can tell which functions a template calls.
-func isCheckable(t *api.Template) bool {
-	left := cmp.Or(value(t.LeftDelim), "{{")
-	return value(t.SourcePath) == "" && strings.Count(value(t.EmbeddedTmpl), left) <= actionsMax
-}
-
-func checkTemplate(t *api.Template) error {
+// checkTemplate adds the template's cost to that of the job's others.
+func checkTemplate(t *api.Template, cost *templatecost.Estimator) error {
 	if t == nil {
 		return refuse("template", "must not be null")
 	}
-	if !isCheckable(t) {
-		return nil // see requireConfinedHosts
-	}
 	field := within("template", value(t.DestPath)) + "data"
-	called, err := calledFunctions(t)
+	parsed, err := parseTemplate(t)
+	if errors.Is(err, templatecost.ErrTooManyActions) {
+		return nil // hosts deny the same functions
+	}
 	if err != nil {
 		return refuse(field, "%.200s", err)
 	}
+	for _, function := range slices.Sorted(maps.Keys(parsed.Functions())) {
+		if why := whyDenied(function); why != "" {
+			return refuse(field, "the function %.64s %s", function, why)
+		}
+	}
+	cost.Add(parsed)
+	if cost.Cost() > templateCostMax {
+		return refuse(field, "is recursive, or the job's templates would handle more than %d MiB or take about a million steps: do this in the task", templateCostMax>>20)
+	}
+	return nil
+}
+
+func parseTemplate(t *api.Template) (*templatecost.Template, error) {
+	return templatecost.Parse(value(t.EmbeddedTmpl), value(t.LeftDelim), value(t.RightDelim))
+}
+
+// whyDenied returns "" for a function that templates may call.
+func whyDenied(function string) string {
 	for _, denied := range deniedFunctions {
-		for _, name := range denied.names {
-			if called[name] {
-				return refuse(field, "the function %s %s", name, denied.why)
-			}
+		if slices.Contains(denied.names, function) {
+			return denied.why
 		}
 	}
-	return nil
+	if !templatecost.IsKnown(function) {
+		return "isn't one that Joule allows: see docs/guides/customer/nomad.md"
+	}
+	return ""
 }
 
-// calledFunctions returns the names of the functions anywhere in a template. A template can't call one by a computed name.
-func calledFunctions(t *api.Template) (map[string]bool, error) {
-	root := parse.New("")
-	root.Mode = parse.SkipFuncCheck
-	trees := map[string]*parse.Tree{}
-	if _, err := root.Parse(value(t.EmbeddedTmpl), value(t.LeftDelim), value(t.RightDelim), trees); err != nil {
-		return nil, err
-	}
-	var pending []parse.Node
-	for tree := range maps.Values(trees) {
-		pending = append(pending, tree.Root)
-	}
-	called := map[string]bool{}
-	for len(pending) > 0 {
-		node := pending[len(pending)-1]
-		pending = append(pending[:len(pending)-1], children(node)...)
-		if function, ok := node.(*parse.IdentifierNode); ok {
-			called[function.Ident] = true
-		}
-	}
-	return called, nil
-}
-
-func children(node parse.Node) []parse.Node {
-	switch node := node.(type) {
-	case *parse.ListNode:
-		return value(node).Nodes // a branch without else has a nil list
-	case *parse.ActionNode:
-		return []parse.Node{node.Pipe}
-	case *parse.TemplateNode:
-		return []parse.Node{node.Pipe}
-	case *parse.IfNode:
-		return []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.RangeNode:
-		return []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.WithNode:
-		return []parse.Node{node.Pipe, node.List, node.ElseList}
-	case *parse.ChainNode:
-		return []parse.Node{node.Node}
-	case *parse.CommandNode:
-		return node.Args
-	case *parse.PipeNode:
-		var commands []parse.Node
-		for _, command := range value(node).Cmds { // a template action may have no pipeline
-			commands = append(commands, command)
-		}
-		return commands
-	}
-	return nil
-}
-
-// requireConfinedHosts keeps a group whose templates can't be checked on hosts that deny the functions themselves.
-func requireConfinedHosts(group *api.TaskGroup) {
-	if needsConfinement(group) {
-		require(group, confinement.Attribute)
-	}
-}
-
-func needsConfinement(group *api.TaskGroup) bool {
+// hasUncheckedTemplate reports whether a group has a template whose functions admission can't see.
+func hasUncheckedTemplate(group *api.TaskGroup) bool {
 	for _, task := range group.Tasks {
-		if slices.ContainsFunc(task.Templates, func(t *api.Template) bool { return !isCheckable(t) }) {
-			return true
+		for _, t := range task.Templates {
+			_, err := parseTemplate(t)
+			if err != nil || value(t.SourcePath) != "" {
+				return true
+			}
 		}
 	}
 	return false

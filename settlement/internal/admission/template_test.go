@@ -54,31 +54,50 @@ func TestDeniedFunctionIsFoundAnywhere(t *testing.T) {
 	}
 }
 
-func TestHarmlessTemplatesRunAnywhere(t *testing.T) {
+func TestTemplatesRunOnlyOnGuardedHosts(t *testing.T) {
 	for _, template := range []api.Template{
 		{EmbeddedTmpl: new(`key = secret {{/* key "a" */}} {{ "key" }} {{ $key := env "service" }}{{ $key }}{{ template "file" }}`)},
 		{EmbeddedTmpl: new(`{{ with nomadVar "a" }}{{ .key }}{{ .secret | sprig_quote }}{{ end }}{{ range nomadService "db" }}{{ .Port }}{{ break }}{{ end }}`)},
 		{EmbeddedTmpl: new(`{{ key "for the task's own templates" }} [[ env "a" ]]`), LeftDelim: new("[["), RightDelim: new("]]")},
 		{EmbeddedTmpl: new("")},
+		{SourcePath: new("local/downloaded")},
+		{EmbeddedTmpl: new(strings.Repeat("{{if 1}}", 400_000))},
 	} {
 		job := jobWithTemplate(template)
-		warnings, err := Admit(job, DefaultPolicy())
-		if err != nil || len(warnings) > 0 || len(job.TaskGroups[0].Constraints) > 0 {
-			t.Errorf("%s: got %q, %v and %d constraints", *template.EmbeddedTmpl, warnings, err, len(job.TaskGroups[0].Constraints))
+		if !MayReachUnguardedClient(job) {
+			t.Error("it counts as guarded before its admission")
+		}
+		for range 2 {
+			if warnings, err := Admit(job, DefaultPolicy()); err != nil || len(warnings) > 0 {
+				t.Fatalf("%.100s: got %q, %v", value(template.EmbeddedTmpl), warnings, err)
+			}
+		}
+		if got := job.TaskGroups[0].Constraints; len(got) != 1 || got[0].LTarget != guardedClient || MayReachUnguardedClient(job) {
+			t.Errorf("got %d constraints, want one on %s", len(got), guardedClient)
 		}
 	}
 }
 
-func TestUncheckedTemplatesNeedConfinedHosts(t *testing.T) {
-	for _, template := range []api.Template{{SourcePath: new("local/downloaded")}, {EmbeddedTmpl: new(strings.Repeat("{{if 1}}", 400_000))}} {
-		job := jobWithTemplate(template)
-		for range 2 {
-			if _, err := Admit(job, DefaultPolicy()); err != nil {
-				t.Fatal(err)
-			}
+func TestExpensiveAndUnknownTemplatesAreRefused(t *testing.T) {
+	for text, want := range map[string]string{
+		`{{ range loop 1000000000 }}{{ end }}`:                          "16 MiB",
+		`{{ sprig_repeat 2000000000 "a" }}`:                             "16 MiB",
+		`{{ define "a" }}{{ template "a" }}{{ end }}{{ template "a" }}`: "recursive",
+		`{{ readHostFile "a" }}`:                                        "the function readHostFile isn't one that Joule allows",
+	} {
+		if err := Check(jobWithTemplate(api.Template{EmbeddedTmpl: &text}), DefaultPolicy()); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", text, err, want)
 		}
-		if got := job.TaskGroups[0].Constraints; len(got) != 1 || got[0].LTarget != confinement.Attribute {
-			t.Errorf("got %d constraints, want one on %s", len(got), confinement.Attribute)
-		}
+	}
+}
+
+func TestTemplatesOfAJobShareOneBound(t *testing.T) {
+	job := jobWithTemplate(api.Template{EmbeddedTmpl: new(`{{ sprig_repeat 1000000 "a" }}`)})
+	if err := Check(job, DefaultPolicy()); err != nil {
+		t.Fatal(err)
+	}
+	job.TaskGroups = slices.Repeat(job.TaskGroups, 20)
+	if err := Check(job, DefaultPolicy()); err == nil || !strings.Contains(err.Error(), "16 MiB") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -192,6 +192,9 @@ func (r *request) admitStored(job *api.Job, another bool) error {
 	if err := admission.CheckGuarded(job); err != nil {
 		return err
 	}
+	if another && admission.MayReachUnguardedClient(job) && r.someHostIsUnguarded() {
+		return &admission.Refusal{Field: "job", Why: "this version could put its templates or files on a host that isn't protected yet: submit its file again"}
+	}
 	return r.Tenants.CheckQuota(r.in.Context(), r.customer, job, another)
 }
 

@@ -66,7 +66,7 @@ var routes = []route{
 	{methods: get, path: `client/allocation/` + uuid + `/exec`, check: own("allocation"), scope: tenants.Processes},
 	{methods: put, path: `client/allocation/` + uuid + `/(?:restart|signal)`, check: ownWithBody[taskBody]("allocation"), scope: tenants.Processes},
 	{methods: get, path: `job/` + jobID + `/action`, check: runAction, scope: tenants.Processes},
-	{methods: get, path: `client/fs/(?:ls|stat|readat|cat|stream)/` + uuid, check: own("allocation"), scope: tenants.Files},
+	{methods: get, path: `client/fs/(?:ls|stat|readat|cat|stream)/` + uuid, check: readFiles, scope: tenants.Files},
 	{methods: get, path: `client/fs/logs/` + uuid, check: own("allocation"), scope: tenants.Logs},
 
 	{methods: get, path: `evaluations`},

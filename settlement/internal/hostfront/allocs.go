@@ -187,6 +187,7 @@ func (l *Link) rewriteAlloc(alloc object) {
 		job["TaskGroups"] = []any{group} // the other groups may be meant for other suppliers
 		tasks, _ := group["Tasks"].([]any)
 		for _, task := range tasks {
+			refuseLeavingPaths(child(task))
 			artifacts, _ := child(task)["Artifacts"].([]any)
 			for _, artifact := range artifacts {
 				l.rewriteArtifact(child(artifact))

@@ -47,7 +47,7 @@ var methods = map[string]method{
 	"Variables.List":                 {check: (*Link).checkWorkload},
 
 	// The client looks up what the caller of logs or exec may do. Nomad answers only about the token in the request.
-	"ACL.WhoAmI":           {check: (*Link).askLeader},
+	"ACL.WhoAmI":           {check: (*Link).askLeader, call: (*Link).whoAmI},
 	"ACL.GetPolicies":      {check: (*Link).askLeader},
 	"ACL.GetRolesByID":     {},
 	"ACL.GetClaimPolicies": {},
@@ -85,6 +85,16 @@ func (l *Link) lookUp(method string, request object) (object, error) {
 func (*Link) askLeader(request object) error {
 	request["AllowStale"] = false
 	return nil
+}
+
+// whoAmI leaves out the times of a task's identity, which Nomad has checked. Nomad 1.6 encodes them in a way
+// that later clients can't read, so their templates would get no variables.
+func (l *Link) whoAmI(request object) (object, error) {
+	reply, err := l.nomad.query("ACL.WhoAmI", request)
+	claims := child(child(reply["Identity"])["Claims"])
+	delete(claims, "NotBefore")
+	delete(claims, "IssuedAt")
+	return reply, err
 }
 
 // serviceID matches the ID of a service registration, which starts with that of its allocation.

@@ -2,7 +2,7 @@
 name: joule-host
 description: |
   earn with this machine in a Joule cloud
-  All of the package joule, and Nomad 1.6.2 (MPL-2.0) for machines without one.
+  All of the package joule, and Nomad 1.6.2 for machines without one.
   "joule join" sets it up.
 depends:
   - libc6 (>= 2.34)

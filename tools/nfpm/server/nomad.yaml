@@ -4,7 +4,7 @@ description: |
   settlement server of a Joule cloud
   The joule command, and a service that keeps the ledger and serves the API
   and the dashboard. Further services, off by default, run a server of
-  Nomad 1.6.2 (MPL-2.0), a gateway and the cashier.
+  Nomad 1.6.2, a gateway and the cashier.
 depends:
   - libc6 (>= 2.34)
   - passwd

@@ -1,0 +1,155 @@
+// Package nomadguard runs a host's Nomad client, which acts as root on paths and sizes that customers control.
+// It works the same with any version of Nomad:
+//
+//   - mount.go: the kernel follows no link in the allocations' directory.
+//   - watch.go: the client and its downloads are killed when they pass their limits.
+//   - blame.go: the job that can have caused that fails before the client starts again.
+package nomadguard
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"slices"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/internal/confinement"
+)
+
+// Config describes the client and its host.
+type Config struct {
+	Command     []string // Nomad's program, "agent" and its flags
+	HostDataDir string   // hostd's; "": unknown
+	DiskMax     int64    // bytes that an allocation may hold while it downloads artifacts
+	KeepLinks   bool     // tasks are plain processes, which have no mounts of their own in which links would work
+}
+
+// Run starts the client, passes signals on to it, and returns when it has ended. It returns nil if a signal
+// asked for that. The client starts even if it can't be protected, since it has running tasks; hostd then takes no new ones.
+func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
+	dirs, err := findDirs(cfg.Command[2:])
+	if err != nil {
+		return fmt.Errorf("read the Nomad client's configuration: %w", err)
+	}
+	if !cfg.KeepLinks {
+		if err := protect(dirs.alloc); err != nil {
+			log.Error("the allocations' directory can't be protected", "error", err)
+		}
+	}
+	if cfg.HostDataDir != "" {
+		note, err := holdNote(cfg.HostDataDir, dirs.alloc)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = note.Close() }()
+	}
+	// The parent-death signal comes when the starting thread ends, so keep that thread.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
+	defer signal.Stop(signals)
+	if ctx.Err() != nil { // a signal came before
+		return nil
+	}
+	client, err := start(cfg.Command)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	w := &watcher{client: client.Process, allocDir: dirs.alloc, diskMax: cfg.DiskMax, log: log}
+	end := await(client, w, signals)
+	if end.overload != "" {
+		log.Error("the Nomad client was overloaded", "cause", end.overload)
+		if err := blame(dirs, end.overload, time.Since(began), log); err != nil {
+			log.Error("the job that overloaded the Nomad client can't be found", "error", err)
+		}
+	}
+	if end.asked {
+		return nil
+	}
+	return fmt.Errorf("the Nomad client has ended: %v", client.ProcessState)
+}
+
+// start gives the client Joule's settings last, so that they override the supplier's.
+func start(command []string) (*exec.Cmd, error) {
+	settings, err := memoryFile(confinement.ClientConfig)
+	if err != nil {
+		return nil, fmt.Errorf("write the Nomad client's settings: %w", err)
+	}
+	// The file stays open for the client's life, which reads it again at SIGHUP.
+	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), settings)
+	client := exec.Command(command[0], slices.Concat(command[1:], []string{"-config", path})...)
+	client.Stdout, client.Stderr = os.Stdout, os.Stderr
+	// Garbage alone must not bring the client to its limit.
+	client.Env = append(os.Environ(), fmt.Sprintf("GOMEMLIMIT=%d", memoryMax/2))
+	client.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
+	if err := client.Start(); err != nil {
+		return nil, fmt.Errorf("start the Nomad client: %w", err)
+	}
+	return client, nil
+}
+
+// memoryFile returns the descriptor of a file that needs no disk.
+func memoryFile(content string) (int, error) {
+	fd, err := unix.MemfdCreate("confinement.hcl", unix.MFD_CLOEXEC)
+	if err != nil {
+		return -1, err
+	}
+	_, err = unix.Write(fd, []byte(content))
+	return fd, err
+}
+
+// ending says why the client has ended.
+type ending struct {
+	asked    bool   // by a signal to the guard
+	overload string // what it did that a job can cause, such as "used more than…"; "": nothing
+}
+
+// await watches the client until it has ended.
+func await(client *exec.Cmd, w *watcher, signals <-chan os.Signal) (end ending) {
+	ctx, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer cancel()
+		_ = client.Wait() // the result is in ProcessState
+	}()
+	overloaded := make(chan string, 1)
+	go func() { overloaded <- w.watchClient(ctx) }()
+	go w.watchHelpers(ctx)
+	for ctx.Err() == nil {
+		select {
+		case <-ctx.Done():
+		case sig := <-signals:
+			end.asked = end.asked || sig != unix.SIGHUP
+			_ = client.Process.Signal(sig) // it may have ended
+		}
+	}
+	end.overload = <-overloaded
+	if end.overload == "" && !end.asked {
+		end.overload = describeCrash(client.ProcessState)
+	}
+	return end
+}
+
+// goCrashed is the exit code of a Go program that has run out of memory, stack or threads, or has panicked.
+const goCrashed = 2
+
+// describeCrash returns "" for an end that no job can have caused.
+func describeCrash(state *os.ProcessState) string {
+	status, _ := state.Sys().(syscall.WaitStatus)
+	usage, _ := state.SysUsage().(*syscall.Rusage)
+	switch {
+	case state.ExitCode() == goCrashed:
+		return "crashed"
+	case status.Signaled() && status.Signal() == unix.SIGKILL && usage.Maxrss<<10 > memoryMax/4:
+		return "ran out of memory" // the kernel's limit is lower than ours on a small machine
+	}
+	return ""
+}

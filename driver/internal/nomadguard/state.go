@@ -1,0 +1,160 @@
+package nomadguard
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"reflect"
+	"time"
+
+	"github.com/hashicorp/go-msgpack/v2/codec"
+	"go.etcd.io/bbolt"
+)
+
+// clientState is the database from which a Nomad client restores its allocations. Its layout is the same from
+// Nomad 1.6 to 1.11: see client/state/db_bolt.go there. It can be opened only while the client isn't running.
+type clientState struct{ db *bbolt.DB }
+
+var (
+	allocationsBucket = []byte("allocations")
+	allocKey          = []byte("alloc")
+	taskStateKey      = []byte("task_state")
+	localStateKey     = []byte("local_state")
+)
+
+func taskBucket(name string) []byte { return []byte("task-" + name) }
+
+// handle matches Nomad's, which encodes bytes and times as strings.
+var handle = func() *codec.MsgpackHandle {
+	h := &codec.MsgpackHandle{}
+	h.RawToString = true
+	h.TimeNotBuiltin = true
+	h.MapType = reflect.TypeFor[map[string]any]()
+	return h
+}()
+
+// allocation has the fields of Nomad's record that matter here.
+type allocation struct {
+	ID, Namespace, JobID, TaskGroup string
+	CreateTime                      int64
+	Job                             struct{ TaskGroups []group }
+
+	recordBytes int
+	running     bool // one of its tasks is
+}
+
+type group struct {
+	Name  string
+	Tasks []task
+}
+
+type task struct {
+	Name      string
+	Templates []template
+	Identity  struct{ Env, File bool }
+}
+
+type template struct{ EmbeddedTmpl, LeftDelim, RightDelim, SourcePath, DestPath string }
+
+func (a *allocation) tasks() []task {
+	for _, g := range a.Job.TaskGroups {
+		if g.Name == a.TaskGroup {
+			return g.Tasks
+		}
+	}
+	return nil
+}
+
+func openState(stateDir string) (*clientState, error) {
+	db, err := bbolt.Open(filepath.Join(stateDir, "state.db"), 0o600, &bbolt.Options{Timeout: 5 * time.Second})
+	if err != nil {
+		return nil, fmt.Errorf("open the Nomad client's state: %w", err)
+	}
+	return &clientState{db}, nil
+}
+
+func (s *clientState) close() { _ = s.db.Close() } // each change was synced
+
+// get decodes a key's value. It leaves into unchanged if the bucket or the key is missing.
+func get(b *bbolt.Bucket, key []byte, into any) error {
+	if b == nil || b.Get(key) == nil {
+		return nil
+	}
+	return codec.NewDecoderBytes(b.Get(key), handle).Decode(into)
+}
+
+// edit changes some fields of a key's value, and keeps those that it doesn't know.
+func edit(b *bbolt.Bucket, key []byte, change func(fields map[string]any)) error {
+	fields := map[string]any{}
+	if err := get(b, key, &fields); err != nil {
+		return err
+	}
+	change(fields)
+	var value []byte
+	if err := codec.NewEncoderBytes(&value, handle).Encode(fields); err != nil {
+		return err
+	}
+	return b.Put(key, value)
+}
+
+// liveAllocations returns those with a task that hasn't ended.
+func (s *clientState) liveAllocations() (live []allocation, _ error) {
+	err := s.db.View(func(tx *bbolt.Tx) error {
+		all := tx.Bucket(allocationsBucket)
+		if all == nil {
+			return nil
+		}
+		return all.ForEachBucket(func(id []byte) error {
+			a, isLive, err := readAllocation(all.Bucket(id))
+			if isLive {
+				live = append(live, a)
+			}
+			return err
+		})
+	})
+	return live, err
+}
+
+func readAllocation(b *bbolt.Bucket) (_ allocation, isLive bool, _ error) {
+	var record struct{ Alloc allocation }
+	if err := get(b, allocKey, &record); err != nil {
+		return allocation{}, false, err
+	}
+	a := record.Alloc
+	a.recordBytes = len(b.Get(allocKey))
+	for _, t := range a.tasks() {
+		var state struct{ State string }
+		if err := get(b.Bucket(taskBucket(t.Name)), taskStateKey, &state); err != nil {
+			return allocation{}, false, err
+		}
+		a.running = a.running || state.State == "running"
+		isLive = isLive || state.State != "dead"
+	}
+	return a, isLive, nil
+}
+
+// fail marks all tasks of the allocations as failed. The next client then renders none of their templates, kills
+// those that still run, and reports the message.
+func (s *clientState) fail(allocs []allocation, message string) error {
+	now := time.Now()
+	failTask := func(state map[string]any) {
+		events, _ := state["Events"].([]any)
+		state["Events"] = append(events, map[string]any{"Type": "Killing", "Time": now.UnixNano(), "DisplayMessage": message, "FailsTask": true})
+		state["State"], state["Failed"], state["FinishedAt"] = "dead", true, now
+	}
+	endRun := func(local map[string]any) { local["RunComplete"] = true }
+	return s.db.Update(func(tx *bbolt.Tx) error {
+		for _, a := range allocs {
+			for _, t := range a.tasks() {
+				b, err := tx.Bucket(allocationsBucket).Bucket([]byte(a.ID)).CreateBucketIfNotExists(taskBucket(t.Name))
+				if err != nil {
+					return err
+				}
+				if err := errors.Join(edit(b, taskStateKey, failTask), edit(b, localStateKey, endRun)); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
