@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -17,17 +16,7 @@ import (
 )
 
 // serveArtifacts answers with the request's path, or redirects to the URL in the parameter "to".
-// The file /large has 2 GiB, and takes 40 s.
 func serveArtifacts(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == "/large" {
-		for range 2048 {
-			if _, err := w.Write(make([]byte, 1<<20)); err != nil {
-				return
-			}
-			time.Sleep(20 * time.Millisecond)
-		}
-		return
-	}
 	if to := r.FormValue("to"); to != "" {
 		http.Redirect(w, r, to, http.StatusFound)
 		return
