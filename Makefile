@@ -13,8 +13,6 @@ DWARF ?= false
 SHARED_TAGS := -tags=netgo,osusergo
 SHARED_FLAGS := -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=$(DWARF)
 export GOFLAGS := $(filter-out -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=%,$(shell $(GO) env GOFLAGS)) $(SHARED_FLAGS)
-# Nomad keeps the C library's resolver and user database.
-NOMAD_FLAGS := -tags=
 BIN ?= bin
 VERSION ?= 0.6.0
 LDFLAGS := -X github.com/joulecloud/joule/driver/release.number=$(VERSION)
@@ -23,6 +21,9 @@ PROBE_LDFLAGS := -extldflags=-Wl,-z,lazy
 # NVIDIA's header says of many functions that they are deprecated.
 export CGO_CFLAGS := -O2 -g -Wno-deprecated-declarations
 TOOLS := build/bin
+# With these, the compiler spends less time on garbage, as long as it needs little memory.
+build compile-tests $(TOOLS)/nomad $(TOOLS)/runc: export GOGC ?= 400
+build compile-tests $(TOOLS)/nomad $(TOOLS)/runc: export GOMEMLIMIT ?= 1GiB
 # Nomad (from 1.6 on) and runc from PATH where they are, else those that `make tools` builds.
 NOMAD := $(shell v=$$(nomad version 2>/dev/null | sed -n 's/^Nomad v//p' || true); \
 	if [ -n "$$v" ] && printf '1.6\n%s\n' "$$v" | sort -VC; then command -v nomad; else echo $(CURDIR)/$(TOOLS)/nomad; fi)
@@ -95,9 +96,9 @@ build: preflight ## build our binaries (BIN=bin VERSION=0.6.0)
 .PHONY: tools
 tools: $(CLUSTER_TOOLS) $(TOOLS)/nfpm ## build nfpm, and Nomad and runc where PATH has none, from the module proxy
 
-$(TOOLS)/nomad: tools/nomad/go.mod tools/nomad/go.sum
-	@echo "building Nomad v1.6.2, for PATH has none: once, 3 to 10 minutes"
-	@cd tools/nomad && $(GO) build -v $(NOMAD_FLAGS) -o ../../$@ github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+$(TOOLS)/nomad: $(wildcard tools/nomad/go.* tools/nomad/lean/*)
+	@echo "building Nomad v1.6.2, for PATH has none: once, 2 to 5 minutes"
+	@GO='$(GO)' tools/nomad/lean/go.sh build -v -o $(abspath $@) 2>&1 | $(PROGRESS)
 	@touch $@
 
 $(TOOLS)/runc: tools/runc/go.mod tools/runc/go.sum
@@ -126,10 +127,13 @@ NFPM = $(TOOLS)/nfpm $(if $(COMPRESSION),-compression $(COMPRESSION))
 .PHONY: release-programs
 release-programs:
 	GOTOOLCHAIN=$(RELEASE_GO) $(MAKE) build BIN=$(RELEASE)
-	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v $(NOMAD_FLAGS) -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+	@# Without the shared tags, Nomad keeps the C library's resolver and user database.
+	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -tags= -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 
-.PHONY: deb
-deb: release-programs $(TOOLS)/nfpm ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.6.0)
+.PHONY: deb pack-debs
+deb: release-programs ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.6.0)
+	$(MAKE) pack-debs
+pack-debs: $(TOOLS)/nfpm
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
 		$(NFPM) -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
 		$(NFPM) -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
@@ -159,15 +163,22 @@ gpu-kit: ## make a folder that compares GPU metering with nvidia-smi on any Linu
 	tar -C $(dir $(GPU_KIT)) --owner=0 --group=0 -czf $(GPU_KIT).tar.gz $(notdir $(GPU_KIT))
 	@echo "on a machine with a GPU: tar -xzf $(notdir $(GPU_KIT)).tar.gz && gpu-kit/run.sh"
 
+# Nomad's modules are downloaded while Joule compiles. If that fails, Nomad's build says why.
+.PHONY: programs
+programs: preflight-cluster
+	@if [[ '$(CLUSTER_TOOLS)' = *nomad* && ! -e $(TOOLS)/nomad ]]; then GO='$(GO)' tools/nomad/lean/go.sh list -deps >/dev/null 2>&1 & fi; \
+		status=0; $(MAKE) --no-print-directory build || status=$$?; wait; exit $$status
+	@$(if $(CLUSTER_TOOLS),$(MAKE) --no-print-directory --silent $(CLUSTER_TOOLS))
+
 .PHONY: demo
-demo: preflight-cluster build $(CLUSTER_TOOLS) ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
+demo: programs ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1.003s -repeat 20 -load")
 	@# The demo overwrites only files that it has listed, and that of release c14ab20 kept no list.
 	@if [ -d build/demo/logs ] && [ ! -e build/demo/.joule-demo ]; then mv -v --backup=numbered -T build/demo build/demo.old; fi
 	@echo "running the demo: half a minute"
 	bin/joule demo $(DEMO_PROGRAMS) $(ARGS)
 
 .PHONY: dev
-dev: preflight-cluster build $(CLUSTER_TOOLS) ## keep a whole cluster running until Ctrl-C
+dev: programs ## keep a whole cluster running until Ctrl-C
 	bin/joule dev $(DEMO_PROGRAMS) $(ARGS)
 
 $(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
@@ -175,7 +186,7 @@ $(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
 	@touch $@
 
 .PHONY: compile-tests
-compile-tests: preflight-cluster build $(CLUSTER_TOOLS) $(TOOLS)/gotest
+compile-tests: programs $(TOOLS)/gotest
 	@echo "compiling the tests: 3 to 9 minutes the first time, then seconds"
 	@$(call compile_tests,./...)
 	@$(call link_kept_tests,$(PACKAGES),plain)

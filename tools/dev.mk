@@ -95,9 +95,10 @@ test-fresh: deb $(addprefix $(ROOTS)/,bookworm trixie postgres.tar.gz released) 
 	$(GO) test -v -count=1 -timeout 45m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
 .PHONY: test-hostile
-test-hostile: $(TOOLS)/gotest $(ROOTS)/bookworm ## run hostile jobs on hosts that have joined, with the packaged Nomad and a current one; needs root and what test-full installs
+test-hostile: build $(TOOLS)/nomad $(TOOLS)/gotest $(ROOTS)/bookworm ## run hostile jobs on hosts that have joined, with the packaged Nomad and a current one; needs root and what test-full installs
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
-	$(MAKE) deb RELEASE_GO=local COMPRESSION=none
+	rm -rf $(RELEASE) && cp -r $(BIN) $(RELEASE) && cp $(TOOLS)/nomad $(RELEASE)
+	$(MAKE) pack-debs COMPRESSION=none
 	$(GOTEST) -count=1 -timeout 20m -run TestHostileJobs ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
 .PHONY: test-bare

@@ -107,7 +107,7 @@ end_beside
 step '10 s' bench-starts STARTS=1000 # too few for a figure
 step '6 minutes' race EXCEPT="$computing" RESULTS=
 
-hostile_jobs() { step '6 minutes' test-hostile; }
+hostile_jobs() { step '5 minutes' test-hostile; }
 begin_beside hostile_jobs
 step '3 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
 end_beside
