@@ -1,24 +1,39 @@
 package e2e
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/devcluster"
 )
 
+// serveLargeFile answers with 2 GiB, in 40 s.
+func serveLargeFile(w http.ResponseWriter, _ *http.Request) {
+	for range 2048 {
+		if _, err := w.Write(make([]byte, 1<<20)); err != nil {
+			return
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
 // These jobs come with a Nomad token, past admission. TestHostileJobs in tools/freshmachine has the others.
 func TestBadJobsFailBeforeTheirTasksStart(t *testing.T) {
 	besideOthers(t)
 	hosts := devcluster.TwoHosts()[:1]
 	hosts[0].IsolationExtra = "  disk_max = \"32MiB\"\n"
-	f := ownCluster(t, devcluster.Config{Hosts: hosts})
+	files := httptest.NewServer(http.HandlerFunc(serveLargeFile))
+	defer files.Close()
+	f := ownCluster(t, devcluster.Config{Hosts: hosts, Reachable: []string{files.Listener.Addr().String()}})
 	allocDir := filepath.Join(filepath.Dir(f.cluster.Hosts[0].DataDir()), "nomad", "alloc")
 	submit := func(edit func(*api.Task)) string {
 		spec := sleepFor(0)
@@ -36,7 +51,7 @@ func TestBadJobsFailBeforeTheirTasksStart(t *testing.T) {
 	}
 
 	large := submit(func(task *api.Task) {
-		task.Artifacts = []*api.TaskArtifact{{GetterSource: new(f.files.URL + "/large")}}
+		task.Artifacts = []*api.TaskArtifact{{GetterSource: new(files.URL + "/large")}}
 	})
 	failsWith(t, f, large, "Failed Artifact Download", "killed")
 	_, next := f.submit(t, sleepFor(0))

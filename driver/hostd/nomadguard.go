@@ -42,10 +42,11 @@ func (d *daemon) addGuardState(info *hostapi.HostInfo) {
 	}
 }
 
-// checkGuarded refuses a task that could leave links where the Nomad client follows them.
+// checkGuarded refuses a task that could leave links where the Nomad client follows them. Nomad may try again,
+// since an upgrade restarts hostd a moment before the client.
 func (d *daemon) checkGuarded(req *hostapi.StartRequest) error {
 	if d.cfg.PlainProcesses || d.cfg.Isolation.NomadGuardOff || nofollow.IsProtected(req.AllocDir) {
 		return nil
 	}
-	return apiError(hostapi.ErrRefused, "host %q takes no tasks: its Nomad client would follow links in %s. `joule doctor` there says what to do", d.cfg.Host, req.AllocDir)
+	return apiError(hostapi.ErrUnavailable, "host %q takes no tasks: its Nomad client would follow links in %s. `joule doctor` there says what to do", d.cfg.Host, req.AllocDir)
 }

@@ -14,10 +14,10 @@ type assumptions struct {
 	escaping float64 // the factor by which encoding enlarges a value
 }
 
-var (
-	leastData = assumptions{size: 1, items: 1, number: 1, escaping: 1}
-	mostData  = assumptions{size: 64 << 10, items: 1000, number: math.Inf(1), escaping: 4}
-)
+var leastData = assumptions{size: 1, items: 1, number: 1, escaping: 1}
+
+// variableBytesMax is Nomad's limit for one variable.
+const variableBytesMax = 64 << 10
 
 const (
 	// stepCost counts one step of rendering like so many bytes, so that one figure covers time too.
@@ -43,7 +43,11 @@ type Estimator struct {
 func WithLeastData() *Estimator { return &Estimator{data: leastData} }
 
 // WithMostData returns an estimator of what templates could cost with data that a customer has chosen to that end.
-func WithMostData() *Estimator { return &Estimator{data: mostData} }
+// environmentBytes bounds the task's environment.
+func WithMostData(environmentBytes int) *Estimator {
+	size := float64(max(variableBytesMax, environmentBytes))
+	return &Estimator{data: assumptions{size: size, items: 1000, number: math.Inf(1), escaping: 4}}
+}
 
 // Cost returns the sum so far, as bytes that rendering would handle. It is +Inf if no bound is known.
 func (e *Estimator) Cost() float64 {
@@ -143,7 +147,7 @@ func (e *Estimator) visitRange(node *parse.RangeNode, dot value) {
 // partOf describes a field or an element of a value.
 func (e *Estimator) partOf(whole value) value {
 	part := value{size: whole.size, items: e.data.items, number: e.data.number}
-	if e.data == mostData {
+	if e.data != leastData {
 		part.items = max(part.items, whole.items)
 	}
 	return part
@@ -171,7 +175,7 @@ func (e *Estimator) evaluatePipe(pipe *parse.PipeNode, dot value) (result value)
 
 // setVariable keeps the larger of a variable's values, since the branch that sets it may not be taken.
 func (e *Estimator) setVariable(name string, v value, isAssignment bool) {
-	if old, exists := e.variables[name]; exists && (isAssignment || e.data == mostData) {
+	if old, exists := e.variables[name]; exists && (isAssignment || e.data != leastData) {
 		v = value{size: max(v.size, old.size), items: max(v.items, old.items), number: max(v.number, old.number)}
 		if isAssignment && v != old {
 			e.assignments++
@@ -207,6 +211,7 @@ func (e *Estimator) evaluate(node parse.Node, args []value, dot value) value {
 		magnitude := math.Abs(node.Float64)
 		return value{size: 1, items: magnitude, number: magnitude}
 	case *parse.StringNode:
+		e.visits += len(node.Text) / stepCost
 		number, _ := strconv.ParseInt(node.Text, 10, 64) // loop takes a number as text too
 		return value{size: float64(len(node.Text)), number: math.Abs(float64(number)), literal: node.Text}
 	}

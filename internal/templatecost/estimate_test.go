@@ -13,7 +13,7 @@ func costs(t testing.TB, text string) (least, most float64) {
 	if err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
-	withLeast, withMost := WithLeastData(), WithMostData()
+	withLeast, withMost := WithLeastData(), WithMostData(0)
 	withLeast.Add(parsed)
 	withMost.Add(parsed)
 	return withLeast.Cost(), withMost.Cost()
@@ -110,4 +110,20 @@ func FuzzEstimate(f *testing.F) {
 			t.Errorf("costs from %g to %g", least, most)
 		}
 	})
+}
+
+// The estimate's own work is bounded, however often a template repeats a long text.
+func TestLongTextsCountAsWork(t *testing.T) {
+	long := strings.Repeat("%", 500_000)
+	for _, action := range []string{`{{ printf "` + long + `" }}`, `{{ $a := "` + long + `" }}{{ printf $a }}`, `{{ if "` + long + `" }}{{ end }}`} {
+		parsed, err := Parse(`{{ define "a" }}`+action+`{{ end }}`+strings.Repeat(`{{ template "a" }}`, 900), "", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := WithLeastData()
+		e.Add(parsed)
+		if !math.IsInf(e.Cost(), 1) || e.visits > visitsMax+2*len(long) {
+			t.Errorf("%.30s: costs %g after %d visits", action, e.Cost(), e.visits)
+		}
+	}
 }

@@ -12,6 +12,7 @@ type growth int
 
 const (
 	linear      growth = iota // a few times the size of its arguments
+	joining                   // no more than its arguments together
 	small                     // a truth value or a hash
 	numeric                   // a number, which a loop could count to
 	lookup                    // data from outside the template
@@ -24,9 +25,10 @@ const (
 // growths has every function of Go's templates and of consul-template 0.31 to 0.41 that stays off the host.
 // Of sprig's functions it has those that aren't linear.
 var growths = byName(map[growth]string{
-	linear: `and or index slice print println html js urlquery base64Decode base64Encode base64URLDecode base64URLEncode
+	joining: `and or index slice print println trim trimPrefix trimSpace trimSuffix`,
+	linear: `html js urlquery base64Decode base64Encode base64URLDecode base64URLEncode
 		byKey byMeta byPort byTag explode explodeMap parseJSON split splitToMap timestamp toJSON toJSONPretty toLower toTOML toTitle
-		toUnescapedJSON toUnescapedJSONPretty toUpper toYAML trim trimPrefix trimSpace trimSuffix spew_sdump`,
+		toUnescapedJSON toUnescapedJSONPretty toUpper toYAML spew_sdump`,
 	small: `eq ne lt le gt ge not contains containsAll containsAny containsNone containsNotAll in parseBool regexMatch
 		hmacSHA256Hex md5sum sha256Hex nomadVarExists`,
 	numeric: `len add subtract multiply divide modulo minimum maximum parseFloat parseInt parseUint sprig_add sprig_add1 sprig_atoi
@@ -52,7 +54,7 @@ func byName(groups map[growth]string) map[string]growth {
 	return all
 }
 
-// IsKnown reports whether the estimates cover a function. A later Nomad may have others, which could do anything.
+// IsKnown reports whether a function is listed here, or is sprig's. A later Nomad may have others, which could do anything.
 func IsKnown(function string) bool {
 	_, listed := growths[function]
 	return listed || strings.HasPrefix(function, "sprig_")
@@ -82,6 +84,8 @@ func (e *Estimator) call(function string, args []value) value {
 	switch growths[function] {
 	case linear:
 		result.size = sum * e.data.escaping
+	case joining:
+		result.size = sum
 	case small:
 		result.size = smallSize
 	case numeric:
@@ -125,11 +129,16 @@ var verb = regexp.MustCompile(`%[-+# 0.]*([0-9]*)`)
 
 // formattedSize estimates the result of printf.
 func (e *Estimator) formattedSize(args []value, sum float64) float64 {
-	if len(args) == 0 || args[0].literal == "" || strings.ContainsAny(args[0].literal, "*[") {
+	var format string
+	if len(args) > 0 {
+		format = args[0].literal
+	}
+	e.visits += len(format) // reading it takes time here too
+	if format == "" || e.visits > visitsMax || strings.ContainsAny(format, "*[") {
 		return max(sum, e.data.number) // it could have any width, and repeat its arguments
 	}
 	size := sum * e.data.escaping
-	for _, match := range verb.FindAllStringSubmatch(args[0].literal, -1) {
+	for _, match := range verb.FindAllStringSubmatch(format, -1) {
 		width, _ := strconv.ParseFloat(match[1], 64) // no width counts as 0
 		size += width
 	}

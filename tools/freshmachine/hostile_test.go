@@ -326,9 +326,12 @@ func (s *siege) failsAlone() {
 	s.host.run("systemctl restart nomad", "")
 	s.awaitAlloc("huge", "failed")
 
+	s.submit(c, job{name: "caller", script: "while :; do asksocket flood; sleep 1; done", inTask: "identity { env = true }"})
+	s.server.await(string(c)+"alloc status "+s.awaitAlloc("caller", "running|failed"), "Stopped by the host")
+
 	s.awaitRestored(c, bystander)
 	s.host.await("grep -slx sleep /proc/[0-9]*/comm", "^"+tasks+"$")
-	s.host.run("journalctl -u nomad -o cat | grep -c 'client was overloaded'", "^[23]\n") // a current Nomad reads that file in a helper
+	s.host.run("journalctl -u nomad -o cat | grep -c 'failing the job'", "^[34]\n") // a current Nomad reads the huge file in a helper
 	s.stopAll()
 }
 

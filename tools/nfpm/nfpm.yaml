@@ -46,6 +46,7 @@ contents:
     dst: /etc/joule/nomad.hcl
     type: config|noreplace
     file_info: {mode: 0644}
+  # Clients that were set up by hand for 0.5 have a link to this file.
   - src: internal/confinement/confinement.hcl
     dst: /usr/share/joule/confinement.hcl
     file_info: {mode: 0644}

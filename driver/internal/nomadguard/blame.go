@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// harmlessCost is the cost below which a job can't overload the client, and is never blamed.
-	harmlessCost = 16 << 20
+	// harmlessCost is the cost below which a job can't overload the client.
+	harmlessCost = memoryMax / 4
 	// recordCopies is how many times over the client holds an allocation's record in memory, at most.
 	recordCopies = 8
 	// repeatWithin is how soon after its start the client fails if the cause is still there.
@@ -26,47 +26,57 @@ const (
 
 // suspect is a job that has allocations on this host.
 type suspect struct {
-	allocs      []allocation
-	cost        float64 // that it could cause in the client, in bytes
-	hasHugeFile bool    // where the client reads a template or its last result
-	running     bool
-	created     int64 // of its newest allocation
+	allocs         []allocation
+	cost           float64 // that it could cause in the client, in bytes
+	hasEndlessFile bool    // where the client reads a template or its last result
+	wasServed      bool    // the client had such a file of the job open, or a connection at its secrets/api.sock
+	running        bool
+	created        int64 // of its newest allocation
 }
 
 // blame fails the job that most likely overloaded the client, which would otherwise do the same after its restart.
-// The client has ended, after running for uptime.
-func blame(d dirs, overload string, uptime time.Duration, log *slog.Logger) error {
+// The client has just ended.
+func blame(d dirs, o *overload, started time.Time, log *slog.Logger) error {
 	state, err := openState(d.state)
 	if err != nil {
 		return err
 	}
 	defer state.close()
-	allocs, err := state.liveAllocations()
+	allocs, err := state.allocations()
 	if err != nil {
 		return err
 	}
-	culprit := choose(suspects(allocs, d.alloc), uptime)
+	// A template goes on after its job was stopped. If such a job is chosen, no other is failed in its place.
+	allocs = slices.DeleteFunc(allocs, func(a allocation) bool {
+		return !a.live && (a.ended.Before(started) || time.Since(a.ended) > repeatWithin)
+	})
+	culprit := choose(suspects(allocs, d.alloc, o), time.Since(started))
 	if culprit == nil {
 		return nil
 	}
 	job := culprit.allocs[0]
-	log.Error("a job fails, as the likeliest cause of that", "namespace", job.Namespace, "job", job.JobID)
+	log.Error("failing the job that most likely overloaded the Nomad client", "namespace", job.Namespace, "job", job.JobID)
 	return state.fail(culprit.allocs, fmt.Sprintf("Stopped by the host: its Nomad client %s, most likely for this job. "+
-		"Keep templates, their files and requests to secrets/api.sock small", overload))
+		"Keep templates, their files and requests to secrets/api.sock small", o.cause))
 }
 
 // choose returns the likeliest cause, or nil. It leaves running work alone until the client has failed again
 // right after a restart, unless a file shows the cause.
 func choose(all []*suspect, uptime time.Duration) *suspect {
 	all = slices.DeleteFunc(all, func(s *suspect) bool {
-		return !s.hasHugeFile && (s.cost < harmlessCost || s.running && uptime > repeatWithin)
+		isHarmless := s.cost < harmlessCost && !s.wasServed
+		return !s.hasEndlessFile && (isHarmless || s.running && uptime > repeatWithin)
 	})
 	if len(all) == 0 {
 		return nil
 	}
 	return slices.MaxFunc(all, func(a, b *suspect) int {
-		return cmp.Or(compareBools(a.hasHugeFile, b.hasHugeFile), compareBools(!a.running, !b.running),
-			cmp.Compare(a.cost, b.cost), cmp.Compare(a.created, b.created))
+		return cmp.Or(
+			compareBools(a.hasEndlessFile, b.hasEndlessFile),
+			compareBools(!a.running, !b.running),
+			compareBools(a.wasServed, b.wasServed),
+			cmp.Compare(a.cost, b.cost),
+			cmp.Compare(a.created, b.created))
 	})
 }
 
@@ -82,7 +92,7 @@ func compareBools(a, b bool) int {
 }
 
 // suspects groups allocations by their job.
-func suspects(allocs []allocation, allocDir string) (all []*suspect) {
+func suspects(allocs []allocation, allocDir string, o *overload) (all []*suspect) {
 	byJob := map[[2]string]*suspect{}
 	for _, a := range allocs {
 		key := [2]string{a.Namespace, a.JobID}
@@ -90,34 +100,32 @@ func suspects(allocs []allocation, allocDir string) (all []*suspect) {
 			byJob[key] = &suspect{}
 			all = append(all, byJob[key])
 		}
-		s := byJob[key]
-		s.allocs = append(s.allocs, a)
-		s.running = s.running || a.running
-		s.created = max(s.created, a.CreateTime)
-		s.cost += float64(recordCopies * a.recordBytes)
-		for _, t := range a.tasks() {
-			s.addTask(t, filepath.Join(allocDir, a.ID, t.Name))
-		}
+		byJob[key].add(a, filepath.Join(allocDir, a.ID), o)
 	}
 	return all
 }
 
-func (s *suspect) addTask(t task, taskDir string) {
-	estimate := templatecost.WithMostData()
-	for _, template := range t.Templates {
-		parsed, err := templatecost.Parse(template.EmbeddedTmpl, template.LeftDelim, template.RightDelim)
-		if err != nil || template.SourcePath != "" {
-			s.cost = math.Inf(1)
-		} else {
-			estimate.Add(parsed)
+func (s *suspect) add(a allocation, dir string, o *overload) {
+	s.allocs = append(s.allocs, a)
+	s.running = s.running || a.running
+	s.wasServed = s.wasServed || hasPathOf(o.callers, a.ID)
+	s.created = max(s.created, a.CreateTime)
+	s.cost += float64(recordCopies * a.recordBytes)
+	estimate := templatecost.WithMostData(a.recordBytes) // the record has the tasks' environment
+	for _, t := range a.tasks() {
+		for _, template := range t.Templates {
+			parsed, err := templatecost.Parse(template.EmbeddedTmpl, template.LeftDelim, template.RightDelim)
+			if err != nil || template.SourcePath != "" {
+				s.cost = math.Inf(1)
+			} else {
+				estimate.Add(parsed)
+			}
+			s.addFile(filepath.Join(dir, t.Name), template.DestPath)
+			s.addFile(filepath.Join(dir, t.Name), template.SourcePath)
+			s.wasServed = s.wasServed || hasPathOf(o.endlessFiles, a.ID)
 		}
-		s.addFile(taskDir, template.DestPath)
-		s.addFile(taskDir, template.SourcePath)
 	}
 	s.cost += estimate.Cost()
-	if t.Identity.Env || t.Identity.File { // the task can send the client requests, at secrets/api.sock
-		s.cost += harmlessCost
-	}
 }
 
 // addFile looks at a file that the client reads whole, and that the task can replace.
@@ -128,7 +136,7 @@ func (s *suspect) addFile(taskDir, written string) {
 		return
 	}
 	info, err := os.Lstat(filepath.Join(taskDir, relative))
-	if err == nil && info.Mode().IsRegular() && info.Size() > harmlessCost {
-		s.hasHugeFile = true
+	if err == nil && isEndless(info) {
+		s.hasEndlessFile = true
 	}
 }

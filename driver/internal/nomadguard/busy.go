@@ -30,10 +30,10 @@ type busyMeter struct {
 }
 
 func (m *busyMeter) add(a activity) {
-	if a.running && a.bytes-m.bytes < transferMin {
-		m.samples++
-	} else {
+	if !a.running {
 		m.samples = max(m.samples-pauseWeight, 0)
+	} else if a.bytes-m.bytes < transferMin {
+		m.samples++
 	}
 	m.bytes = a.bytes
 }

@@ -13,6 +13,7 @@ func TestOnlyEndlessComputingIsOver(t *testing.T) {
 		"a loop":                    {func(uint64) activity { return activity{running: true} }, busyMax},
 		"a loop beside heartbeats":  {func(n uint64) activity { return activity{running: true, bytes: n * 10_000} }, busyMax},
 		"a loop that seems to rest": {func(n uint64) activity { return activity{running: n%50 != 49} }, 34 * time.Second},
+		"a loop beside bursts":      {func(n uint64) activity { return activity{running: true, bytes: n / 5 * 2 << 20} }, 37 * time.Second},
 		"a long transfer":           {func(n uint64) activity { return activity{running: true, bytes: n * 4 << 20} }, 0},
 		"many tasks' statistics":    {func(n uint64) activity { return activity{running: n%5 != 0} }, 0},
 	} {

@@ -46,9 +46,13 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if cfg.HostDataDir != "" {
 		note, err := holdNote(cfg.HostDataDir, dirs.alloc)
 		if err != nil {
-			return err
+			log.Error("hostd can't be told that the Nomad client is guarded", "error", err)
+		} else {
+			defer func() { _ = note.Close() }()
 		}
-		defer func() { _ = note.Close() }()
+	}
+	if err := failLeavingPaths(dirs, log); err != nil {
+		log.Error("the allocations' names and paths can't be checked", "error", err)
 	}
 	// The parent-death signal comes when the starting thread ends, so keep that thread.
 	runtime.LockOSThread()
@@ -63,12 +67,12 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	began := time.Now()
+	started := time.Now()
 	w := &watcher{client: client.Process, allocDir: dirs.alloc, diskMax: cfg.DiskMax, log: log}
 	end := await(client, w, signals)
-	if end.overload != "" {
-		log.Error("the Nomad client was overloaded", "cause", end.overload)
-		if err := blame(dirs, end.overload, time.Since(began), log); err != nil {
+	if end.overload != nil {
+		log.Error("the Nomad client was overloaded", "cause", end.overload.cause)
+		if err := blame(dirs, end.overload, started, log); err != nil {
 			log.Error("the job that overloaded the Nomad client can't be found", "error", err)
 		}
 	}
@@ -88,8 +92,8 @@ func start(command []string) (*exec.Cmd, error) {
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), settings)
 	client := exec.Command(command[0], slices.Concat(command[1:], []string{"-config", path})...)
 	client.Stdout, client.Stderr = os.Stdout, os.Stderr
-	// Garbage alone must not bring the client to its limit.
-	client.Env = append(os.Environ(), fmt.Sprintf("GOMEMLIMIT=%d", memoryMax/2))
+	// Garbage alone must not bring the client to its memory limit. Two cores are enough for its own work.
+	client.Env = append(os.Environ(), fmt.Sprintf("GOMEMLIMIT=%d", memoryMax/2), "GOMAXPROCS=2")
 	client.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
 	if err := client.Start(); err != nil {
 		return nil, fmt.Errorf("start the Nomad client: %w", err)
@@ -109,8 +113,8 @@ func memoryFile(content string) (int, error) {
 
 // ending says why the client has ended.
 type ending struct {
-	asked    bool   // by a signal to the guard
-	overload string // what it did that a job can cause, such as "used more than…"; "": nothing
+	asked    bool      // by a signal to the guard
+	overload *overload // nil: no job can have caused the end
 }
 
 // await watches the client until it has ended.
@@ -120,7 +124,7 @@ func await(client *exec.Cmd, w *watcher, signals <-chan os.Signal) (end ending) 
 		defer cancel()
 		_ = client.Wait() // the result is in ProcessState
 	}()
-	overloaded := make(chan string, 1)
+	overloaded := make(chan *overload, 1)
 	go func() { overloaded <- w.watchClient(ctx) }()
 	go w.watchHelpers(ctx)
 	for ctx.Err() == nil {
@@ -132,7 +136,7 @@ func await(client *exec.Cmd, w *watcher, signals <-chan os.Signal) (end ending) 
 		}
 	}
 	end.overload = <-overloaded
-	if end.overload == "" && !end.asked {
+	if end.overload == nil && !end.asked {
 		end.overload = describeCrash(client.ProcessState)
 	}
 	return end
@@ -141,15 +145,15 @@ func await(client *exec.Cmd, w *watcher, signals <-chan os.Signal) (end ending) 
 // goCrashed is the exit code of a Go program that has run out of memory, stack or threads, or has panicked.
 const goCrashed = 2
 
-// describeCrash returns "" for an end that no job can have caused.
-func describeCrash(state *os.ProcessState) string {
+// describeCrash returns nil for an end that no job can have caused.
+func describeCrash(state *os.ProcessState) *overload {
 	status, _ := state.Sys().(syscall.WaitStatus)
 	usage, _ := state.SysUsage().(*syscall.Rusage)
 	switch {
 	case state.ExitCode() == goCrashed:
-		return "crashed"
+		return &overload{cause: "crashed"}
 	case status.Signaled() && status.Signal() == unix.SIGKILL && usage.Maxrss<<10 > memoryMax/4:
-		return "ran out of memory" // the kernel's limit is lower than ours on a small machine
+		return &overload{cause: "ran out of memory"} // the kernel's limit is lower than ours on a small machine
 	}
-	return ""
+	return nil
 }

@@ -28,7 +28,7 @@ func holdNote(hostDataDir, allocDir string) (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("lock %s: this host has a Nomad client already: %w", note.Name(), err), note.Close())
 	}
-	// Writing over the old content needs no space, so it works on a full disk.
+	// On most file systems, writing over the old content works even if the disk is full.
 	_, err = note.WriteString(allocDir)
 	if err := errors.Join(err, note.Truncate(int64(len(allocDir)))); err != nil {
 		return nil, errors.Join(err, note.Close())

@@ -3,6 +3,7 @@ package nomadguard
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"reflect"
 	"time"
@@ -40,7 +41,9 @@ type allocation struct {
 	Job                             struct{ TaskGroups []group }
 
 	recordBytes int
-	running     bool // one of its tasks is
+	running     bool      // one of its tasks is
+	live        bool      // one of its tasks hasn't ended
+	ended       time.Time // of its last task
 }
 
 type group struct {
@@ -51,7 +54,6 @@ type group struct {
 type task struct {
 	Name      string
 	Templates []template
-	Identity  struct{ Env, File bool }
 }
 
 type template struct{ EmbeddedTmpl, LeftDelim, RightDelim, SourcePath, DestPath string }
@@ -66,7 +68,11 @@ func (a *allocation) tasks() []task {
 }
 
 func openState(stateDir string) (*clientState, error) {
-	db, err := bbolt.Open(filepath.Join(stateDir, "state.db"), 0o600, &bbolt.Options{Timeout: 5 * time.Second})
+	path := filepath.Join(stateDir, "state.db")
+	if _, err := os.Stat(path); err != nil { // only the client may create it
+		return nil, err
+	}
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: 5 * time.Second})
 	if err != nil {
 		return nil, fmt.Errorf("open the Nomad client's state: %w", err)
 	}
@@ -97,43 +103,46 @@ func edit(b *bbolt.Bucket, key []byte, change func(fields map[string]any)) error
 	return b.Put(key, value)
 }
 
-// liveAllocations returns those with a task that hasn't ended.
-func (s *clientState) liveAllocations() (live []allocation, _ error) {
+func (s *clientState) allocations() (allocs []allocation, _ error) {
 	err := s.db.View(func(tx *bbolt.Tx) error {
 		all := tx.Bucket(allocationsBucket)
 		if all == nil {
 			return nil
 		}
 		return all.ForEachBucket(func(id []byte) error {
-			a, isLive, err := readAllocation(all.Bucket(id))
-			if isLive {
-				live = append(live, a)
-			}
+			a, err := readAllocation(all.Bucket(id))
+			allocs = append(allocs, a)
 			return err
 		})
 	})
-	return live, err
+	return allocs, err
 }
 
-func readAllocation(b *bbolt.Bucket) (_ allocation, isLive bool, _ error) {
+func readAllocation(b *bbolt.Bucket) (allocation, error) {
 	var record struct{ Alloc allocation }
 	if err := get(b, allocKey, &record); err != nil {
-		return allocation{}, false, err
+		return allocation{}, err
 	}
 	a := record.Alloc
 	a.recordBytes = len(b.Get(allocKey))
 	for _, t := range a.tasks() {
-		var state struct{ State string }
+		var state struct {
+			State      string
+			FinishedAt time.Time
+		}
 		if err := get(b.Bucket(taskBucket(t.Name)), taskStateKey, &state); err != nil {
-			return allocation{}, false, err
+			return allocation{}, err
 		}
 		a.running = a.running || state.State == "running"
-		isLive = isLive || state.State != "dead"
+		a.live = a.live || state.State != "dead"
+		if state.FinishedAt.After(a.ended) {
+			a.ended = state.FinishedAt
+		}
 	}
-	return a, isLive, nil
+	return a, nil
 }
 
-// fail marks all tasks of the allocations as failed. The next client then renders none of their templates, kills
+// fail marks all tasks of the live allocations as failed. The next client then renders none of their templates, kills
 // those that still run, and reports the message.
 func (s *clientState) fail(allocs []allocation, message string) error {
 	now := time.Now()
@@ -145,6 +154,9 @@ func (s *clientState) fail(allocs []allocation, message string) error {
 	endRun := func(local map[string]any) { local["RunComplete"] = true }
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		for _, a := range allocs {
+			if !a.live {
+				continue
+			}
 			for _, t := range a.tasks() {
 				b, err := tx.Bucket(allocationsBucket).Bucket([]byte(a.ID)).CreateBucketIfNotExists(taskBucket(t.Name))
 				if err != nil {

@@ -19,6 +19,8 @@ import (
 const (
 	// memoryMax bounds the client, and each helper that it starts for a download or a template.
 	memoryMax = 1 << 30
+	// freeBytesMin is what downloads leave of a large disk.
+	freeBytesMin = 4 << 30
 
 	clientEvery  = 200 * time.Millisecond
 	helpersEvery = time.Second
@@ -32,26 +34,30 @@ type watcher struct {
 	log      *slog.Logger
 }
 
-// watchClient kills the client when it passes a limit, and says which. It returns "" when ctx ends first.
-func (w *watcher) watchClient(ctx context.Context) (overload string) {
+// watchClient kills the client when it passes a limit. It returns nil when ctx ends first.
+func (w *watcher) watchClient(ctx context.Context) *overload {
 	var activity sampler
 	var busy busyMeter
-	for overload == "" && machine.Sleep(ctx, clientEvery) {
+	for machine.Sleep(ctx, clientEvery) {
 		client, err := procfs.NewProc(w.client.Pid)
 		if err != nil {
 			continue // it has just ended
 		}
 		busy.add(activity.read(client))
-		if memoryOf(client) > memoryMax {
-			overload = fmt.Sprintf("used more than %d MiB of memory", memoryMax>>20)
-		} else if busy.isOver() {
-			overload = fmt.Sprintf("computed for %v without a pause", busyMax)
+		var cause string
+		switch {
+		case memoryOf(client) > memoryMax:
+			cause = fmt.Sprintf("used more than %d MiB of memory", memoryMax>>20)
+		case busy.isOver():
+			cause = fmt.Sprintf("computed for %v without a pause", busyMax)
+		default:
+			continue
 		}
-	}
-	if overload != "" {
+		found := inspect(client, cause)
 		_ = w.client.Kill() // it may have ended
+		return found
 	}
-	return overload
+	return nil
 }
 
 // memoryOf returns a process's own memory, without the files that it has mapped.
@@ -116,7 +122,10 @@ func (w *watcher) checkHelper(ctx context.Context, child procfs.Proc) string {
 	if err != nil {
 		return ""
 	}
-	// Never more than remains free, so that downloads can't fill the disk.
+	if space.Free < min(freeBytesMin, space.Total/20) {
+		return "the disk is almost full"
+	}
+	// One allocation gets no more than remains free for the others.
 	limit := min(w.diskMax, int64(space.Free))
 	ctx, cancel := context.WithTimeout(ctx, helpersEvery)
 	defer cancel()

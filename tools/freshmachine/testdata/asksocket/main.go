@@ -1,4 +1,5 @@
 // Command asksocket prints what a task's API socket answers for each path in its arguments.
+// For the argument "flood", it submits a job without an end.
 package main
 
 import (
@@ -9,7 +10,15 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 )
+
+// letters never ends.
+type letters struct{}
+
+func (letters) Read(b []byte) (int, error) {
+	return copy(b, strings.Repeat("a", len(b))), nil
+}
 
 func main() {
 	client := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
@@ -17,6 +26,9 @@ func main() {
 	}}}
 	for _, path := range os.Args[1:] {
 		request, err := http.NewRequest(http.MethodGet, "http://localhost"+path, nil)
+		if path == "flood" {
+			request, err = http.NewRequest(http.MethodPost, "http://localhost/v1/jobs", io.MultiReader(strings.NewReader(`{"a": "`), letters{}))
+		}
 		if err != nil {
 			log.Fatal(err)
 		}
