@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/procfs"
@@ -53,8 +54,9 @@ func (w *watcher) watchClient(ctx context.Context) *overload {
 		default:
 			continue
 		}
+		_ = w.client.Signal(syscall.SIGSTOP) // it may have ended
 		found := inspect(client, cause)
-		_ = w.client.Kill() // it may have ended
+		_ = w.client.Kill()
 		return found
 	}
 	return nil
