@@ -79,6 +79,10 @@ func (f *fixture) fault(ctx context.Context, r *rand.Rand) {
 		must(f.disk.fill())
 		pause(ctx, span)
 		must(f.disk.free())
+		// A server that is ending waits for its calls to the others, so an earlier cut would delay its end past the wait.
+		for i := range serverCount {
+			must(f.lan.heal(i))
+		}
 		if f.fullEnds(ctx) {
 			f.done["ended by a full disk"]++
 		}
