@@ -221,6 +221,11 @@ func (p *Process) Kill() error {
 	if err := p.Signal(syscall.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
+	if p.guarded && p.Running() { // the guard could take the kill for an overload, and start the daemon again
+		p.mu.Lock()
+		_ = p.cmd.Process.Kill() // it may have ended
+		p.mu.Unlock()
+	}
 	<-p.Done()
 	return nil
 }

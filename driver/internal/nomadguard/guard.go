@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/internal/confinement"
 )
 
@@ -31,8 +32,9 @@ type Config struct {
 	KeepLinks   bool     // tasks are plain processes, which have no mounts of their own in which links would work
 }
 
-// Run starts the client, passes signals on to it, and returns when it has ended. It returns nil if a signal
-// asked for that. The client starts even if it can't be protected, since it has running tasks; hostd then takes no new ones.
+// Run starts the client, passes signals on to it, and returns when it has ended for another reason than an overload.
+// It returns nil if a signal asked for that. The client starts even if it can't be protected, since it has running
+// tasks; hostd then takes no new ones.
 func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	dirs, err := findDirs(cfg.Command[2:])
 	if err != nil {
@@ -63,34 +65,48 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if ctx.Err() != nil { // a signal came before
 		return nil
 	}
-	client, err := start(cfg.Command)
-	if err != nil {
-		return err
-	}
-	started := time.Now()
-	w := &watcher{client: client.Process, allocDir: dirs.alloc, diskMax: cfg.DiskMax, log: log}
-	end := await(client, w, signals)
-	if end.overload != nil {
-		log.Error("the Nomad client was overloaded", "cause", end.overload.cause)
-		if err := blame(dirs, end.overload, started, log); err != nil {
-			log.Error("the job that overloaded the Nomad client can't be found", "error", err)
-		}
-	}
-	if end.asked {
-		return nil
-	}
-	return fmt.Errorf("the Nomad client has ended: %v", client.ProcessState)
-}
-
-// start gives the client Joule's settings last, so that they override the supplier's.
-func start(command []string) (*exec.Cmd, error) {
 	settings, err := memoryFile(confinement.ClientConfig)
 	if err != nil {
-		return nil, fmt.Errorf("write the Nomad client's settings: %w", err)
+		return fmt.Errorf("write the Nomad client's settings: %w", err)
 	}
-	// The file stays open for the client's life, which reads it again at SIGHUP.
-	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), settings)
-	client := exec.Command(command[0], slices.Concat(command[1:], []string{"-config", path})...)
+	defer func() { _ = unix.Close(settings) }() // the client reads the file again at SIGHUP
+	// Joule's settings come last, so that they override the supplier's.
+	cfg.Command = slices.Concat(cfg.Command, []string{"-config", fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), settings)})
+	return supervise(ctx, cfg, dirs, signals, log)
+}
+
+// restartPause keeps a client that fails again and again from taking a core.
+const restartPause = 2 * time.Second
+
+// supervise runs the client, and starts it again after each overload.
+func supervise(ctx context.Context, cfg Config, d dirs, signals <-chan os.Signal, log *slog.Logger) error {
+	for {
+		client, err := start(cfg.Command)
+		if err != nil {
+			return err
+		}
+		started := time.Now()
+		end := await(client, &watcher{client: client.Process, allocDir: d.alloc, diskMax: cfg.DiskMax, log: log}, signals)
+		if end.overload != nil {
+			log.Error("the Nomad client was overloaded", "cause", end.overload.cause)
+			if err := blame(d, end.overload, started, log); err != nil {
+				log.Error("the job that overloaded the Nomad client can't be found", "error", err)
+			}
+		}
+		if end.asked {
+			return nil
+		}
+		if end.overload == nil {
+			return fmt.Errorf("the Nomad client has ended: %v", client.ProcessState)
+		}
+		if !machine.Sleep(ctx, restartPause) {
+			return nil
+		}
+	}
+}
+
+func start(command []string) (*exec.Cmd, error) {
+	client := exec.Command(command[0], command[1:]...)
 	client.Stdout, client.Stderr = os.Stdout, os.Stderr
 	// Garbage alone must not bring the client to its memory limit. Two cores are enough for its own work.
 	client.Env = append(os.Environ(), fmt.Sprintf("GOMEMLIMIT=%d", memoryMax/2), "GOMAXPROCS=2")
