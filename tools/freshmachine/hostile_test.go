@@ -343,7 +343,7 @@ func (s *siege) takeProtectionOut() {
 	s.host.await("joule doctor", "jobs could reach this machine's files")
 	s.server.await(string(s.pastTheServers())+`node status -t '{{range .}}{{.Name}} {{.Drivers.joule.Healthy}} {{.Drivers.joule.HealthDescription}} {{end}}'`,
 		s.name+" false jobs could reach")
-	s.host.run(`sed -i 's|# nomad_guard .*|nomad_guard = "off"|' /etc/joule/hostd.hcl; systemctl restart joule-hostd`, "")
+	s.host.run(`sed -i '/^isolation {/a nomad_guard = "off"' /etc/joule/hostd.hcl; systemctl restart joule-hostd`, "")
 	s.host.await("joule doctor", "It takes work anyway.*this host is ready")
 }
 

@@ -67,9 +67,6 @@ isolation {
   # where it hasn't, customers' tasks are kept from this machine less well.
   # user_namespace = "required"
   # seccomp        = "required"
-  # "off" takes tasks even if the Nomad client doesn't run under joule nomad-guard. Any
-  # customer can then change this machine's files.
-  # nomad_guard    = "required"
   # cap_allow      = ["chown", "net_raw"]   # what cap_add may name; Nomad's own list unless it is set
   # pids_max       = 4096                   # processes and threads of a task
   # disk_max       = "50GiB"                # what a task may hold of this machine's disk; one that holds more is stopped
