@@ -219,7 +219,8 @@ resource "terraform_data" "nomad" {
       set -e
       mkdir -p "$DIR"
       printf %s "$CONFIG" >"$DIR/agent.hcl"
-      PATH="$BIN:$PATH" "$PROCESS" start "$DIR" nomad "$NOMAD" agent -config "$DIR/agent.hcl"
+      PATH="$BIN:$PATH" "$PROCESS" start "$DIR" nomad \
+        "$BIN/joule" nomad-guard -config '${local.host}/hostd.hcl' -- "$NOMAD" agent -config "$DIR/agent.hcl"
       for try in $(seq 150); do
         if "$NOMAD" node status -address "$URL" -self -verbose 2>/dev/null | grep -Eq '^joule +true +true'; then exit 0; fi
         sleep 0.2

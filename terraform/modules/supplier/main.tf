@@ -34,8 +34,18 @@ locals {
     "DEBIAN_FRONTEND=noninteractive apt-get install -y -q -o Dpkg::Options::=--force-confold /var/cache/joule.deb",
   ]
 
+  # hostd takes tasks only while the Nomad client runs under its guard. Packages before 0.6 have none.
+  guard = join(" ", [
+    "if [ -f /usr/share/joule/nomad.conf ] && nomad=$(command -v nomad); then",
+    "mkdir -p /etc/systemd/system/nomad.service.d &&",
+    "sed \"s|/etc/joule/hostd.hcl -- .*|${local.config} -- $nomad agent -config ${var.nomad_config_dir}|\"",
+    "/usr/share/joule/nomad.conf >/etc/systemd/system/nomad.service.d/guard.conf &&",
+    "systemctl daemon-reload; fi",
+  ])
+
   # A Nomad client that runs already sees its new plugin only when it starts again.
   start = [
+    local.guard,
     "systemctl enable joule-hostd.service",
     "systemctl restart joule-hostd.service",
     "{ systemctl try-restart nomad.service || true; }",
