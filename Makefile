@@ -203,7 +203,7 @@ test: compile-tests ## run the quick tests of every package, and the main job en
 
 .PHONY: test-full
 test-full: preflight-cluster ## install what is missing, and run every other test and check; needs root on Debian (docs/internals/development.md)
-	@tools/test-full.sh $(SEED)
+	@RELEASED=$(RELEASED) tools/test-full.sh $(SEED)
 
 .PHONY: test-short
 test-short: preflight $(TOOLS)/gotest ## run the quick tests of every package, which need no Nomad

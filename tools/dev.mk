@@ -12,10 +12,18 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 # $(call chosen,PACKAGES) keeps the directories that ONLY lists, or drops those that EXCEPT lists.
 chosen = $(if $(ONLY),$(filter $(addprefix %/,$(ONLY)),$(1)),$(filter-out $(addprefix %/,$(EXCEPT)),$(1)))
 
+# $(call dirs_with,PATTERN) lists the directories whose Go files match a pattern, which may span lines.
+dirs_with = $(sort $(patsubst %/,%,$(dir $(shell grep -rlPz --include='*.go' --exclude-dir=testdata '$(1)' cli driver internal jobs keepalive raftstore settlement tools))))
+# These packages ask which user runs them, so their tests count once for each kind of user.
+PRIVILEGE_DIRS = $(call dirs_with,Gete?uid|tools/testneeds")
+# These have tests that -short makes smaller, without skipping them.
+shrinks := testing\.Short\(\)(?! \{\s+t\.Skip)
+# With TESTED=FILE, the results of `make test`, a test that passed there runs again only if it is random or in one of those packages.
 .PHONY: test-packages
 test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks ## run every package's tests, the slow ones too (ONLY=DIRS, EXCEPT=DIRS)
 	@$(call compile_tests,$(call chosen,$(PACKAGES)))
-	@$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(ARGS),plain)
+	@$(if $(TESTED),remaining=$$($(TOOLS)/gotest remaining $(TESTED) $(PRIVILEGE_DIRS) $(call dirs_with,$(shrinks)));) \
+		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(if $(TESTED),-run "$$remaining") $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
 RELEASED := 231bb36d
@@ -36,12 +44,10 @@ test-long: build tools ## run the packages that use tools/longtest, with their l
 	JOULE_TEST_LONG=1 $(GO) test -v -count=1 -p 1 -timeout 60m \
 		$$($(GO) list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/ .*tools\/longtest/ { print $$1 }') $(ARGS)
 
-# The servers need no privileges, so their packages count only if they ask which user runs them.
-PRIVILEGE_PACKAGES = $(filter-out $(call with_tests,./settlement/... ./raftstore/...),$(PACKAGES)) \
-	$(call with_tests,$(sort $(dir $(shell grep -rlE 'Gete?uid' --include='*.go' ./settlement ./raftstore))))
+PRIVILEGE_PACKAGES = $(filter $(addprefix %/,$(PRIVILEGE_DIRS)),$(PACKAGES))
 
 .PHONY: test-unprivileged
-test-unprivileged: build tools ## run the demo and the short tests, except most of the servers', as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
+test-unprivileged: build tools ## run the demo and the short tests that depend on privileges, as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
 	@for who in $(or $(WHO),user container); do \
 		tools/unprivileged.sh $$who bash -ec 'make demo ARGS="-out $$TMPDIR/demo"; make test-short PACKAGES="$(PRIVILEGE_PACKAGES)"'; done
 

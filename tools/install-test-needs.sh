@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs that `make test-full` needs and this machine lacks. It leaves no service running or enabled.
+# With --without-llama, it leaves out llama.cpp.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -55,7 +56,7 @@ if ! command -v promtool >/dev/null && [ ! -x build/bin/promtool ]; then
 fi
 
 # Debian 12 has neither llama.cpp nor the Python packages that its test needs.
-if [ ! -x build/llama/bin/llama-server ]; then
+if [ "${1:-}" != --without-llama ] && [ ! -x build/llama/bin/llama-server ]; then
 	echo "installing llama.cpp from conda-forge: 1 minute"
 	micromamba create -y -q -p "$PWD/build/llama" --override-channels -c conda-forge 'llama.cpp=*=cpu*' gguf openai
 fi

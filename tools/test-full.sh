@@ -1,6 +1,10 @@
 #!/usr/bin/env bash
 # test-full.sh [SEED] is `make test-full`: every check and test beyond `make test`. It goes on after a failure,
 # and lists all failures at the end. A skipped test is a failure, unless tools/allowed-skips.txt names it.
+#
+#   TESTED=FILE  names the results of `make test`. A test that passed there runs again only if it has a reason.
+#   TURNS=1      lets the suites that need a large outside tool take turns by commit.
+#   PART=NAME    runs only the function part_NAME, and leaves the check of skipped tests to the caller.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -8,12 +12,12 @@ if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
 	echo "make test-full needs root on Debian: it installs packages and runs containers" >&2
 	exit 1
 fi
-tools/install-test-needs.sh || exit 1
 
 # Each commit tries other random cases, and always the same ones.
 export JOULE_TEST_SEED=${1:-$((0x$(git rev-parse HEAD | cut -c1-7)))}
 echo "random tests take the seed $JOULE_TEST_SEED"
 export RESULTS=build/test-full.json
+mkdir -p build
 rm -f "$RESULTS"
 
 # Both save CPU time, which is what the stage runs short of. They cost 3 GB of disk and some memory.
@@ -21,7 +25,28 @@ export KEEP_TESTS=build/tests GOGC=400
 
 report=build/test-full.steps
 : >$report
+allowed_skips=build/test-full.allowed
+cp tools/allowed-skips.txt $allowed_skips
 status=0
+
+# suite NAME TURN PACKAGE TEST PATHS... adds NAME to $suites, unless it is left to another commit. A suite
+# runs in its TURN (0 to 3), and whenever its own PATHS differ from the last release.
+export suites=
+suite() {
+	local name=$1 turn=$2 package=$3 test=$4
+	shift 4
+	if [ -z "${TURNS:-}" ] || [ $((JOULE_TEST_SEED % 4)) = "$turn" ] || ! git diff --quiet "$RELEASED" -- "$@"; then
+		suites+=" $name"
+	else
+		echo "$package $test this commit isn't the turn of the $name suite" >>$allowed_skips
+	fi
+}
+suite cashier 0 tools/cashiertorture '*' settlement/cashier tools/cashiertorture tools/geth tools/stripemock
+suite terraform 1 terraform/e2e '*' terraform
+suite interop 2 tools/internal/interop '*' tools/internal/interop tools/interop settlement/gateway settlement/tunnel driver/relay
+suite llama 3 cli/e2e TestLlamaCpp cli/e2e/llama_test.go cli/e2e/testdata/tinymodel.py jobs/model.nomad.hcl internal/model driver/image/model.go
+echo "suites with large outside tools:$suites"
+has_turn() { [[ "$suites " = *" $1 "* ]]; }
 
 # step TIME ARGUMENTS... runs make, and says beforehand how long that takes once everything is compiled.
 step() {
@@ -34,47 +59,6 @@ step() {
 	fi
 	printf '%-6s %5d s  make %s\n' "$outcome" $((SECONDS - began)) "$*" >>$report
 }
-
-# The slowest packages whose tests don't depend on real time.
-export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
-
-# These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
-steps_in_background() {
-	local status=0
-	# Linux divides CPU time between sessions first, and then between their processes.
-	echo 19 2>/dev/null >/proc/self/autogroup
-	step '2 minutes' compile-race
-	step '4 minutes' -k fmt-check vet lint check-terraform check-platforms apidiff
-	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
-	step '3 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS=
-	step '30 s' soak DAYS=3
-	step '10 s' soak DAYS=70 LEASES=50
-	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
-	step '10 s' sim-capacity POOLS=100
-	step '1 minute' model ARGS=quick
-	step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
-	step '30 s' terraform-provider build/interop/connectconformance build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex build/roots/bookworm
-	return $status
-}
-
-# These come first: the other steps read what they write, and two steps must not build the same file at once.
-step '30 s' check-generate
-step '30 s' build tools build/bin/gotest build/bin/litewitness runsc cdi-hooks
-
-background_log=build/test-full.background.log
-echo "static checks and simulations run in the background, and write to $background_log"
-export -f step steps_in_background
-report=$report setsid chrt --idle 0 ionice --class idle bash -c steps_in_background >$background_log 2>&1 </dev/null &
-background=$!
-trap 'kill -- -$background 2>/dev/null' EXIT
-
-step '6 minutes' test-packages EXCEPT="$computing"
-step '33 minutes' test-e2e
-
-printf '\n== waiting for the steps in the background\n'
-wait $background || status=1
-trap - EXIT
-cat $background_log
 
 # begin_beside FUNCTION runs steps that mostly wait beside the following ones, until end_beside.
 beside_log=build/test-full.beside.log
@@ -95,23 +79,97 @@ end_beside() {
 	cat $beside_log
 }
 
+# The slowest packages whose tests don't depend on real time.
+export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
+
+part_checks() { step '4 minutes' -k fmt-check vet lint check-terraform check-platforms apidiff; }
+
+part_computing() {
+	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
+	step '3 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS=
+	step '30 s' soak DAYS=3
+	step '10 s' soak DAYS=70 LEASES=50
+	step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"
+	step '10 s' sim-capacity POOLS=100
+	step '1 minute' model ARGS=quick
+	step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
+}
+
+part_packages() { step '5 minutes' test-packages EXCEPT="$computing"; }
+part_e2e() { step '30 minutes' test-e2e; }
+
 wan_and_cashier() {
 	step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s' # too short for its figures to mean anything
-	step '1 minute' test-cashier
+	if has_turn cashier; then step '2 minutes' test-cashier; fi
 }
-begin_beside wan_and_cashier
-step '2 minutes' test-terraform
-step '30 s' test-interop
-end_beside
 
-step '10 s' bench-starts STARTS=1000 # too few for a figure
-step '6 minutes' race EXCEPT="$computing" RESULTS=
+part_suites() {
+	begin_beside wan_and_cashier
+	if has_turn terraform; then step '2 minutes' test-terraform; fi
+	if has_turn interop; then step '30 s' test-interop; fi
+	end_beside
+	step '10 s' bench-starts STARTS=1000 # too few for a figure
+}
 
-hostile_jobs() { step '5 minutes' test-hostile; }
-begin_beside hostile_jobs
-step '3 minutes' test-unprivileged WHO=container RESULTS= # .ci/run has the ordinary user
-end_beside
+part_race() { step '6 minutes' race EXCEPT="$computing" RESULTS=; }
+part_hostile() { step '5 minutes' test-hostile; }
+part_container() { step '3 minutes' test-unprivileged WHO=container RESULTS=; } # .ci/run has the ordinary user
+
+# These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
+steps_in_background() {
+	local status=0
+	# Linux divides CPU time between sessions first, and then between their processes.
+	echo 19 2>/dev/null >/proc/self/autogroup
+	step '2 minutes' compile-race
+	part_checks
+	part_computing
+	if has_turn terraform; then step '30 s' terraform-provider; fi
+	if has_turn interop; then step '30 s' build/interop/connectconformance; fi
+	if has_turn cashier; then step '30 s' build/cashier/geth build/cashier/stripe-mock build/cashier/multicall.hex; fi
+	step '1 minute' build/roots/bookworm
+	return $status
+}
+
+all_parts() {
+	local background_log=build/test-full.background.log
+	echo "static checks and simulations run in the background, and write to $background_log"
+	export -f step has_turn part_checks part_computing steps_in_background
+	report=$report setsid chrt --idle 0 ionice --class idle bash -c steps_in_background >$background_log 2>&1 </dev/null &
+	background=$!
+	trap 'kill -- -$background 2>/dev/null' EXIT
+	part_packages
+	part_e2e
+	printf '\n== waiting for the steps in the background\n'
+	wait $background || status=1
+	trap - EXIT
+	cat $background_log
+
+	part_suites
+	part_race
+	begin_beside part_hostile
+	part_container
+	end_beside
+}
+
+if [ -n "${PART:-}" ] && ! declare -F "part_$PART" >/dev/null; then
+	echo "PART=$PART: want one of" $(compgen -A function part_ | cut -d_ -f2) >&2
+	exit 2
+fi
+if has_turn llama; then tools/install-test-needs.sh; else tools/install-test-needs.sh --without-llama; fi || exit 1
+
+# These come first: the other steps read what they write, and two steps must not build the same file at once.
+if [ "${PART:-checks}" = checks ]; then step '30 s' check-generate; fi
+step '30 s' build tools build/bin/gotest
+
+if [ -n "${PART:-}" ]; then
+	"part_$PART"
+else
+	step '30 s' build/bin/litewitness runsc cdi-hooks
+	all_parts
+fi
 
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
-build/bin/gotest noskips "$RESULTS" tools/allowed-skips.txt || status=1
+if [ -z "${PART:-}" ]; then
+	build/bin/gotest noskips "$RESULTS" $allowed_skips || status=1
+fi
 exit $status

@@ -24,24 +24,35 @@ import (
 // ownCluster starts a cluster of the test's own, set up as the docs recommend.
 func ownCluster(t *testing.T, cfg devcluster.Config) (f *fixture) {
 	t.Helper()
-	for i := range cfg.Hosts {
-		cfg.Hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
-	}
+	cfg.Hosts = withBasePrice(cfg.Hosts)
 	f = ownFixture(t)
 	f.startCluster(t, cfg)
 	succeed(t, f.cluster.Seed(t.Context()))
 	return f
 }
 
+// withBasePrice gives each host an offer of 0.36 USD an hour.
+func withBasePrice(hosts []devcluster.HostSpec) []devcluster.HostSpec {
+	for i := range hosts {
+		hosts[i].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000}
+	}
+	return hosts
+}
+
+// newFixture has a directory and a registry, and no cluster yet.
+func newFixture(p devcluster.Programs) (*fixture, error) {
+	dir, err := os.MkdirTemp("", "joule-e2e-")
+	if err != nil {
+		return nil, err
+	}
+	return &fixture{dir: dir, programs: p, registry: httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))}, nil
+}
+
 // ownFixture has a directory and a registry until the test ends, and no cluster yet.
 func ownFixture(t *testing.T) (f *fixture) {
 	t.Helper()
-	p := programsOrSkip(t)
-	dir, err := os.MkdirTemp("", "joule-e2e-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	f = &fixture{dir: dir, programs: p, registry: httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))}
+	f, err := newFixture(programsOrSkip(t))
+	succeed(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			f.complaints(t.Output())
@@ -53,13 +64,17 @@ func ownFixture(t *testing.T) (f *fixture) {
 	return f
 }
 
-// startCluster starts the fixture's cluster, set up as the docs recommend.
-func (f *fixture) startCluster(t *testing.T, cfg devcluster.Config) {
-	t.Helper()
+// recommended completes a configuration for the fixture's cluster, as the docs recommend.
+func (f *fixture) recommended(cfg devcluster.Config) devcluster.Config {
 	cfg.Dir, cfg.LogDir, cfg.Out, cfg.Programs, cfg.Registries = f.dir, filepath.Join(f.dir, "logs"), io.Discard, f.programs, append(cfg.Registries, f.registry.Listener.Addr().String())
 	cfg.TLS, cfg.Tokens, cfg.ServerExtra = true, true, finesOn+cfg.ServerExtra
+	return cfg
+}
+
+func (f *fixture) startCluster(t *testing.T, cfg devcluster.Config) {
+	t.Helper()
 	var err error
-	f.cluster, err = devcluster.Start(t.Context(), cfg)
+	f.cluster, err = devcluster.Start(t.Context(), f.recommended(cfg))
 	succeed(t, err)
 }
 

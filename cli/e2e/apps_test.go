@@ -5,13 +5,10 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
-
-	"github.com/joulecloud/joule/cli/devcluster"
 )
 
 func TestCronJobsSecretsAndSleepingApps(t *testing.T) {
-	besideOthers(t)
-	c := newCustomer(t, ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts(), GatewayDomain: "localhost"}))
+	c := newCustomer(t, customerCluster.take(t))
 	as := func(story func(*customer)) func(*testing.T) {
 		return func(t *testing.T) {
 			own := *c

@@ -54,12 +54,24 @@ func newCustomer(t *testing.T, f *fixture) *customer {
 	}
 	c := &customer{T: t, f: f, env: f.cluster.Env(), dir: t.TempDir()}
 	c.image = f.pushImageOf(t, "busybox:1", nil, map[string]string{"busybox": busybox, "sh": "busybox", "httpd": "busybox", "sleep": "busybox"})
-	succeed(t, f.customer(t.Context(), "rival", 1e9))
-	token, err := c.command("access", "create", "shopkeeper", "--role", "customer", "--subject", "acme").Output()
-	succeed(t, err)
-	c.token = strings.TrimSpace(string(token))
+	f.addRival(t)
+	if f.shopkeeper == "" {
+		token, err := c.command("access", "create", "shopkeeper", "--role", "customer", "--subject", "acme").Output()
+		succeed(t, err)
+		f.shopkeeper = strings.TrimSpace(string(token))
+	}
+	c.token = f.shopkeeper
 	c.env = append(c.env, "JOULE_TOKEN_FILE="+c.write("token", c.token), "NOMAD_ADDR=", "NOMAD_TOKEN=", "JOULE_NETWORK=none", "JOULE_REGISTRY=registry.invalid/acme")
 	return c
+}
+
+// addRival makes a second customer, unless an earlier test on the cluster has.
+func (f *fixture) addRival(t *testing.T) {
+	t.Helper()
+	if !f.hasRival {
+		succeed(t, f.customer(t.Context(), "rival", 1e9))
+		f.hasRival = true
+	}
 }
 
 // makePrivate copies an image to the repository "private", which then asks for a password.

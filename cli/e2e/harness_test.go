@@ -54,6 +54,9 @@ type fixture struct {
 
 	sleeper sync.Once
 	sleep   string // asleep's image, once sleeper is done
+
+	hasRival   bool   // the customer "rival" exists
+	shopkeeper string // acme's token, once a test has needed it
 }
 
 // moduleRoot is where bin/ and build/ are.
@@ -204,6 +207,30 @@ func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 		return f, err
 	}
 	return f, f.cluster.Seed(ctx)
+}
+
+func startPlainFixture(p devcluster.Programs) (*fixture, error) { return startFixture(p, false) }
+
+// startBridgeFixture starts a cluster whose first host can make bridge networks.
+func startBridgeFixture(p devcluster.Programs) (*fixture, error) { return startFixture(p, true) }
+
+// startCustomerFixture starts two hosts and a gateway, as ownCluster would.
+func startCustomerFixture(p devcluster.Programs) (*fixture, error) {
+	f, err := newFixture(p)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
+	defer cancel()
+	cfg := devcluster.Config{Hosts: withBasePrice(devcluster.TwoHosts()), GatewayDomain: "localhost"}
+	f.cluster, err = devcluster.Start(ctx, f.recommended(cfg))
+	if err == nil {
+		err = f.cluster.Seed(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.stop())
+	}
+	return f, nil
 }
 
 // tmpfsBytes is the size of the second host's disk.

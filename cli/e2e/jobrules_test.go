@@ -29,8 +29,7 @@ func currentNomad(t *testing.T) string {
 // A customer has a current nomad CLI, and the cluster has the packaged Nomad.
 func TestCurrentNomadCLI(t *testing.T) {
 	current := currentNomad(t)
-	besideOthers(t)
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
+	f := customerCluster.take(t)
 	stories := map[string]func(*testing.T){
 		"everyday commands": f.story("ann", usesTheNomadCLI),
 		"runs":              f.story("bob", startsRuns),
@@ -41,6 +40,8 @@ func TestCurrentNomadCLI(t *testing.T) {
 	if !f.nomadFrom(t, 8) { // PATH may have a newer one
 		stories["an older Nomad"] = f.story("fay", meetsAnOlderNomad)
 	}
+	packaged := f.programs.Nomad
+	t.Cleanup(func() { f.programs.Nomad = packaged })
 	f.programs.Nomad = current
 	sideBySide(t, stories)
 }

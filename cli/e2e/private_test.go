@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/cli/devcluster"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -32,9 +31,8 @@ func TestPrivateNames(t *testing.T) {
 	if err != nil {
 		t.Skip("needs busybox-static")
 	}
-	besideOthers(t)
-	f := ownCluster(t, devcluster.Config{GatewayDomain: gatewayDomain, Hosts: devcluster.TwoHosts()})
-	succeed(t, f.customer(t.Context(), "rival", 10e9))
+	f := customerCluster.take(t)
+	f.addRival(t)
 	image := f.pushFiles(t, "private:1", map[string]string{"sh": busybox, "nc": "sh", "cat": "sh", "grep": "sh", "sleep": "sh"})
 	shell := func(script string, config map[string]any) task {
 		config["image"], config["entrypoint"] = image, []string{"/bin/sh", "-c", script}

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/joulecloud/joule/cli/devcluster"
 )
 
 // Most tests wait for Nomad's and settlement's timers, so several clusters run at once. A test does
@@ -23,12 +25,14 @@ import (
 //   - It calls none of these, and runs alone before all of those. This is for tests that load the
 //     machine or need it quiet. They may use a shared cluster too (sharedCluster.lock).
 var (
-	plainCluster = &sharedCluster{}
-	poolCluster  = &sharedCluster{} // for pools, and for tests that drain or stop a host
+	plainCluster = &sharedCluster{start: startPlainFixture}
+	poolCluster  = &sharedCluster{start: startPlainFixture} // for pools, and for tests that drain or stop a host
 	// Tests that start many tasks at once share one cluster, so that their bursts never add up.
-	busyCluster = &sharedCluster{}
+	busyCluster = &sharedCluster{start: startPlainFixture}
 	// CNI's bridge and iptables chains belong to the machine, so only one cluster may use them.
-	bridgeCluster = &sharedCluster{bridge: true}
+	bridgeCluster = &sharedCluster{start: startBridgeFixture}
+	// For what customers do with the CLI. It has a gateway, and the default rules for strangers.
+	customerCluster = &sharedCluster{start: startCustomerFixture}
 
 	heavyTests = &testQueue{}
 
@@ -89,8 +93,8 @@ func setFlag(name, value string) {
 // sharedCluster is a cluster that tests use one after the other. The first of them starts it, and
 // the last one stops it.
 type sharedCluster struct {
-	bridge bool         // its first host can make bridge networks
-	tests  atomic.Int64 // those that wait for their turn or have it
+	start func(devcluster.Programs) (*fixture, error)
+	tests atomic.Int64 // those that wait for their turn or have it
 
 	mu sync.Mutex // held by the test whose turn it is
 	f  *fixture
@@ -122,7 +126,7 @@ func (s *sharedCluster) awaitTurn(t *testing.T, getPlace func()) *fixture {
 		return s.f
 	}
 	getPlace()
-	f, err := startFixture(programsOrSkip(t), s.bridge)
+	f, err := s.start(programsOrSkip(t))
 	if err != nil {
 		<-places
 		t.Fatal(err)

@@ -14,18 +14,15 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/joulecloud/joule/cli/devcluster"
 )
 
 // A run is reached by its name, with joule's commands and with the stock ssh, scp and rsync.
 func TestRunByItsName(t *testing.T) {
-	besideOthers(t)
 	rsync, err := exec.LookPath("rsync")
 	if _, sshErr := exec.LookPath("ssh"); err != nil || sshErr != nil {
 		t.Skip("needs openssh-client and rsync")
 	}
-	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
+	f := customerCluster.take(t)
 	c := newCustomer(t, f)
 	c.env = append(c.env, "XDG_CONFIG_HOME="+c.dir)
 	image := shellImage(t, f)

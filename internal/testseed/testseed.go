@@ -25,6 +25,7 @@ func Get(t testing.TB, own ...string) uint64 {
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}
+	t.Attr("seed", text) // CI repeats such tests with the commit's seed
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("to repeat, in this package: %s=%d go test -run '^%s$'", name, seed, t.Name())

@@ -44,6 +44,18 @@ func TestSlow(t *testing.T) {
 	t.Run("case", func(t *testing.T) { t.Skip("takes minutes") })
 }
 
+func TestSeeded(t *testing.T) {
+	if mode == "random" {
+		t.Attr("seed", "1")
+	}
+}
+
+func TestProperty(t *testing.T) {
+	if mode == "random" {
+		t.Run("case", func(t *testing.T) { t.Log("[rapid] OK, passed 100 tests") })
+	}
+}
+
 func TestMain(m *testing.M) {
 	code := m.Run()
 	if mode == "fails after its tests" {
@@ -125,7 +137,7 @@ func TestSkipsAreAccountedFor(t *testing.T) {
 	if err != nil || !strings.HasPrefix(out, "ok  \tsample") || strings.Contains(out, "chatter") {
 		t.Fatalf("got %v:\n%s", err, out)
 	}
-	const summary = "2 passed, 0 failed, 2 skipped: 1 for lack of iptables; 1 left to `make test-full`\n"
+	const summary = "4 passed, 0 failed, 2 skipped: 1 for lack of iptables; 1 left to `make test-full`\n"
 	if out, err := gotest("summary", "results"); err != nil || out != summary {
 		t.Errorf("got %q, %v, want %q", out, err, summary)
 	}
@@ -138,14 +150,40 @@ func TestSkipsAreAccountedFor(t *testing.T) {
 	if _, err := runSample(t, "has everything"); err != nil {
 		t.Fatal(err)
 	}
-	const listed = "skipped: sample TestSlow/case: it takes a day\n3 passed, 0 failed, 1 skipped\n"
+	const listed = "skipped: sample TestSlow/case: it takes a day\n5 passed, 0 failed, 1 skipped\n"
 	if out, err := gotest("noskips", "results", "allowed"); err != nil || out != listed {
 		t.Errorf("after a run that passed: got %q, %v, want %q", out, err, listed)
+	}
+
+	testkit.WriteFile(t, "allowed", "sample * it takes a day\n")
+	if out, err := gotest("noskips", "results", "allowed"); err != nil || out != listed {
+		t.Errorf("with a line for the whole package: got %q, %v, want %q", out, err, listed)
 	}
 
 	testkit.WriteFile(t, "allowed", "sample TestSlow/case\n")
 	if _, err := gotest("noskips", "results", "allowed"); err == nil || !strings.Contains(err.Error(), "allowed:1") {
 		t.Errorf("a line without a reason: got %v", err)
+	}
+}
+
+func TestOnlyTestsWithAReasonRemain(t *testing.T) {
+	enterSample(t)
+	if out, err := runSample(t, "random"); err != nil {
+		t.Fatalf("%v:\n%s", err, out)
+	}
+	for whole, want := range map[string]string{
+		"other":  "^(TestFirewall|TestProperty|TestSeeded|TestSlow)$\n",
+		"sample": "^(TestFirewall|TestProperty|TestSample|TestSeeded|TestSlow)$\n",
+	} {
+		if out, err := gotest("remaining", "results", whole); err != nil || out != want {
+			t.Errorf("with all tests of %s: got %q, %v, want %q", whole, out, err, want)
+		}
+	}
+	if out, err := runSample(t, "exits"); err == nil {
+		t.Fatalf("got no error:\n%s", out)
+	}
+	if out, err := gotest("remaining", "results"); err == nil {
+		t.Errorf("after a package has failed: got %q and no error", out)
 	}
 }
 

@@ -3,6 +3,7 @@
 //	gotest run [-results FILE] -- ARGS...   run `go test ARGS` once, and append each test's outcome to FILE
 //	gotest summary FILE                     say in one line what passed, and what was skipped and why
 //	gotest noskips FILE ALLOWED             fail if a test was skipped that ALLOWED doesn't list
+//	gotest remaining FILE PACKAGES...       print a -run pattern for the tests that have a reason to run again
 package main
 
 import (
@@ -34,6 +35,8 @@ func dispatch(args []string, out io.Writer) error {
 		return printSummary(args[1], out)
 	case len(args) == 3 && args[0] == "noskips":
 		return checkSkips(args[1], args[2], out)
+	case len(args) >= 2 && args[0] == "remaining":
+		return printRemaining(args[1], args[2:], out)
 	}
-	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | noskips FILE ALLOWED")
+	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | noskips FILE ALLOWED | remaining FILE PACKAGES...")
 }

@@ -22,6 +22,7 @@ type result struct {
 	Outcome string  `json:"outcome"`
 	Seconds float64 `json:"seconds"`
 	Reason  string  `json:"reason,omitempty"` // the message of a skip, or the last messages of a failure
+	Random  bool    `json:"random,omitempty"` // another seed gives the test other cases
 }
 
 // appendResults adds results to a file, if there is one.

@@ -20,6 +20,9 @@ const (
 	progressEvery = 30 * time.Second
 	// failureMessages is how many messages of a failed test the final list repeats.
 	failureMessages = 4
+	// A random test shows itself by the attribute that package testseed sets, or by a message of rapid.
+	seedAttribute = "seed"
+	rapidMark     = "[rapid] "
 )
 
 // event is one line of `go test -json`.
@@ -29,6 +32,7 @@ type event struct {
 	Test    string // "": the package itself
 	Output  string
 	Elapsed float64
+	Key     string // of a test's attribute
 }
 
 // testID names a test, or a package if test is empty.
@@ -39,6 +43,7 @@ type report struct {
 	out     io.Writer
 	verbose bool // print all output at once, not only that of failures
 	output  map[testID][]string
+	random  map[testID]bool
 	results []result
 	passed  int
 	failed  int
@@ -56,7 +61,7 @@ func runTests(args []string, out io.Writer) ([]result, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	r := &report{out: out, verbose: slices.Contains(args, "-v"), output: map[testID][]string{}}
+	r := &report{out: out, verbose: slices.Contains(args, "-v"), output: map[testID][]string{}, random: map[testID]bool{}}
 	r.follow(readEvents(stdout))
 	return r.results, cmd.Wait()
 }
@@ -104,8 +109,15 @@ func (r *report) handle(e event) {
 	switch e.Action {
 	case "build-output":
 		r.print(e.Output)
+	case "attr":
+		if e.Key == seedAttribute {
+			r.random[id] = true
+		}
 	case "output":
 		r.output[id] = append(r.output[id], e.Output)
+		if strings.Contains(e.Output, rapidMark) {
+			r.random[id] = true
+		}
 		if r.verbose && !isMarker(e.Output) {
 			r.print(e.Output)
 		}
@@ -120,7 +132,7 @@ func (r *report) handle(e event) {
 }
 
 func (r *report) endTest(id testID, e event) {
-	res := result{Package: id.pkg, Test: id.test, Outcome: e.Action, Seconds: e.Elapsed}
+	res := result{Package: id.pkg, Test: id.test, Outcome: e.Action, Seconds: e.Elapsed, Random: r.random[id]}
 	switch e.Action {
 	case passed:
 		r.passed++

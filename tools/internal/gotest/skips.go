@@ -73,6 +73,9 @@ func checkSkips(file, allowed string, out io.Writer) error {
 	for _, r := range results {
 		outcomes[r.Outcome]++
 		reason, listed := allowances[testID{r.Package, r.Test}]
+		if !listed {
+			reason, listed = allowances[testID{r.Package, "*"}]
+		}
 		switch {
 		case r.Outcome == failed:
 			fmt.Fprintf(&text, "FAILED: %s %s\n", r.Package, r.Test)
@@ -99,6 +102,7 @@ func checkSkips(file, allowed string, out io.Writer) error {
 }
 
 // readAllowances reads lines of the form "PACKAGE TEST REASON...", and returns the reasons by test.
+// The test "*" stands for all tests of its package.
 func readAllowances(file string) (map[testID]string, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
