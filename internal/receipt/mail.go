@@ -33,6 +33,16 @@ func Split(text []byte) (receipts [][]byte) {
 	return receipts
 }
 
+// textAfterSignatures returns what follows the last signature's line.
+func textAfterSignatures(signed []byte) string {
+	last := bytes.LastIndex(signed, []byte("\n— "))
+	if last < 0 {
+		return ""
+	}
+	_, after, _ := bytes.Cut(signed[last+1:], []byte("\n"))
+	return string(bytes.TrimSpace(after))
+}
+
 var quoteMarks = regexp.MustCompile(`(?m)^(> ?)+`)
 
 // lineKeys begin the lines of headers, documents and seals, after their first.

@@ -187,6 +187,9 @@ func signatures(signed []byte, known note.Verifiers) ([]note.Signature, error) {
 	if wrong, ok := errors.AsType[*note.InvalidSignatureError](err); ok {
 		return nil, fmt.Errorf("the signature of key %s+%08x is wrong: the checkpoint was changed, or the file is cut short", wrong.Name, wrong.Hash)
 	}
+	if after := textAfterSignatures(signed); err != nil && after != "" {
+		return nil, malformed("it has %.40q after its signatures, such as a mail's footer: remove that, or ask for the receipt as an attachment", after)
+	}
 	if err != nil {
 		return nil, malformed("its signatures are damaged or cut short")
 	}
