@@ -76,7 +76,7 @@ func (s *Spec) jobSpec() *jobspec.Spec {
 		Image: s.Image, Command: s.Command, Env: map[string]string{}, PullLimit: s.StartLimit, LogKeep: fmt.Sprint(s.LogKeepMiB, "m"),
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU), GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly, StrictCap: s.StrictCap,
-		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Location: s.Location, Reach: s.Reach,
+		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, NotSuppliers: s.NotSuppliers, Location: s.Location, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ImageBytes + s.ModelBytes, RequireKey: s.RequireKey,
 	}
 	if s.Network == "bridge" { // an app's "none" is a group without a network
@@ -112,6 +112,7 @@ func (s *Spec) scaling() *api.ScalingPolicy {
 // addMeta records the settings that have no place of their own in a job.
 func (s *Spec) addMeta(job *api.Job) {
 	meta := map[string]string{"joule_app": "1", "joule_suppliers": strings.Join(s.OnlySuppliers, ","), "joule_url": s.PublicURL, "joule_pulled": s.PulledAt}
+	meta["joule_not_suppliers"] = strings.Join(s.NotSuppliers, ",")
 	if len(s.Release) > 0 {
 		text, _ := json.Marshal(s.Release) // strings can't fail
 		meta["joule_release"] = string(text)

@@ -126,3 +126,23 @@ func TestGPUMemoryAdmitsCardsAsTheyAreSold(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAppRemembersTheSuppliersThatItAvoids(t *testing.T) {
+	var stored api.JobRegisterRequest
+	if err := json.Unmarshal(readTestdata(t, "default.json"), &stored); err != nil {
+		t.Fatal(err)
+	}
+	spec := specOf(stored.Job)
+	spec.NotSuppliers = []string{"ant-farm", "bee-farm"}
+	job := spec.job()
+	var avoided []string
+	for _, c := range job.TaskGroups[0].Constraints {
+		if c.LTarget == "${attr.driver.joule.supplier}" && c.Operand == "!=" {
+			avoided = append(avoided, c.RTarget)
+		}
+	}
+	stored.Job.Meta = job.Meta
+	if again := specOf(stored.Job).NotSuppliers; !slices.Equal(avoided, spec.NotSuppliers) || !slices.Equal(again, spec.NotSuppliers) {
+		t.Errorf("the job avoids %q, and its next deploy %q; want %q", avoided, again, spec.NotSuppliers)
+	}
+}

@@ -49,7 +49,7 @@ func specOf(job *api.Job) *Spec {
 		return nil
 	}
 	s := &Spec{Name: *job.ID, Namespace: *job.Namespace, Port: Default().Port, Network: "none", Env: map[string]string{},
-		Terms: Terms{Min: *g.Count, Max: *g.Count, OnlySuppliers: List(job.Meta["joule_suppliers"])}}
+		Terms: Terms{Min: *g.Count, Max: *g.Count, OnlySuppliers: List(job.Meta["joule_suppliers"]), NotSuppliers: List(job.Meta["joule_not_suppliers"])}}
 	s.SecretsVersion, _ = strconv.ParseUint(job.Meta["joule_secrets"], 10, 64)
 	s.MaxHourly, s.MaxStandbyHourly = job.Meta[nomad.MaxHourlyMeta], job.Meta[nomad.MaxStandbyHourlyMeta]
 	s.StrictCap = job.Meta[nomad.StrictCapMeta] == "true"

@@ -67,6 +67,7 @@ type Terms struct {
 	MaxPrice      map[string]string // USD, by dimension
 	Budget        string            // USD; "": none
 	OnlySuppliers []string
+	NotSuppliers  []string `json:",omitempty"`
 	Location      nomad.Location
 	LogKeepMiB    int
 	RequireKey    bool
@@ -132,6 +133,7 @@ func (s *Spec) Settings() map[string]string {
 	if !slices.Equal(s.Suppliers, s.OnlySuppliers) {
 		out["secrets' suppliers"] = strings.Join(s.Suppliers, ", ")
 	}
+	out["not-suppliers"] = strings.Join(s.NotSuppliers, ", ")
 	out["gpu-memory"] = number(s.GPUMemoryMiB, " MiB")
 	out["near"], out["within"], out["country"] = s.Location.Near, s.Location.Within(), s.Location.Countries
 	s.addServingSettings(out)

@@ -44,14 +44,15 @@ type Spec struct {
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
 
-	Secrets    map[string]string // their names, by variable
-	AuthSecret string            // with the registry's login; "": none
-	Suppliers  []string          // whose hosts may run it; none: all
-	Reach      []string          // private names
-	Models     []hostapi.Model
-	ModelBytes int64         // 0: not known
-	PullLimit  time.Duration // 0: the host's default
-	KeepOutput bool          // on the servers
+	Secrets      map[string]string // their names, by variable
+	AuthSecret   string            // with the registry's login; "": none
+	Suppliers    []string          // whose hosts may run it; none: all
+	NotSuppliers []string          // whose hosts must not run it
+	Reach        []string          // private names
+	Models       []hostapi.Model
+	ModelBytes   int64         // 0: not known
+	PullLimit    time.Duration // 0: the host's default
+	KeepOutput   bool          // on the servers
 
 	GPUMemoryMiB    int      // the least of each GPU, as it is sold; 0: any
 	NetworkOptional bool     // if no host can make the bridge network, the run gets what its host gives
@@ -126,7 +127,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 		Image: s.Image, Command: s.Command, Env: s.Env, PullLimit: s.PullLimit, Network: s.Network,
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel, GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, StrictCap: s.StrictCap,
-		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, Location: s.Location, Reach: s.Reach,
+		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, NotSuppliers: s.NotSuppliers, Location: s.Location, Reach: s.Reach,
 		Models: s.Models, CacheBytes: s.ModelBytes,
 	}
 	if s.KeepOutput {

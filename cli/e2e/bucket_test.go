@@ -290,6 +290,8 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 		c.types(1, "is a bucket's key, which no host gets", "run", "--memory", "32", "--only-suppliers", f.hostOfRun(t, "rough").Supplier, "--secret", "LAB", image, "sh")
 		c.setSecret("plain", "PLAIN")
 		c.types(2, "PLAIN isn't a bucket's key", "run", "--bucket-secret", "PLAIN", "--out", "s3://lab/x", image)
+		c.types(0, "warning: PLAIN becomes a bucket's key", "secret", "set", "PLAIN", "--bucket-key")
+		c.types(0, "warning: PLAIN is a bucket's key, and becomes an ordinary secret", "secret", "import", c.write("plain.env", "PLAIN=again\n"))
 	})
 	eventually(t, nomadWait, "notification", func() error {
 		if !strings.Contains(notified.String(), "The run rough has ended with exit code 0") {

@@ -62,6 +62,7 @@ type (
 		MaxPrice      *string  `json:"max_price,omitempty" jsonschema:"USD per hour, such as base=0.36,gpu=2.5"`
 		Budget        *string  `json:"budget,omitempty" jsonschema:"USD at which it is stopped"`
 		OnlySuppliers *string  `json:"only_suppliers,omitempty" jsonschema:"suppliers' names, with commas"`
+		NotSuppliers  *string  `json:"not_suppliers,omitempty" jsonschema:"suppliers to avoid, with commas"`
 		AuthSecret    *string  `json:"auth_secret,omitempty" jsonschema:"the secret with the login of a private registry"`
 		LogKeep       *int     `json:"log_keep,omitempty" jsonschema:"MiB of its last output that are kept, up to 64"`
 		StartLimit    *string  `json:"start_limit,omitempty" jsonschema:"how long a task may take to get ready, such as 20m"`

@@ -5,6 +5,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/internal/throttle"
 	"github.com/joulecloud/joule/driver/meter"
+	"github.com/joulecloud/joule/driver/session"
 )
 
 // capState is what hostd knows of a task whose lease has a cap. meterMu guards it.
@@ -26,7 +27,7 @@ func (t *task) keepWithinCap() {
 	if rec.Grant.Cap == nil {
 		return
 	}
-	allowance := (*throttle.Allowance)(rec.Grant.Cap)
+	allowance := allowanceIn(t.meter.State, rec.Grant.Cap)
 	c := &t.capped
 	usage, extra := t.meter.Usage(), t.meter.ExtraUsage()
 	totals := usage.Active.With(extra.Active)
@@ -47,6 +48,13 @@ func (t *task) keepWithinCap() {
 		limit = min(limit, rec.Request.CPUMilli)
 	}
 	t.limitCPU(max(limit, 1))
+}
+
+func allowanceIn(state meter.State, c *session.Cap) *throttle.Allowance {
+	if state == meter.Standby && c.StandbyNUSDPerHour != nil {
+		return &throttle.Allowance{NUSDPerHour: *c.StandbyNUSDPerHour, Prices: c.Prices}
+	}
+	return &throttle.Allowance{NUSDPerHour: c.NUSDPerHour, Prices: c.Prices}
 }
 
 func (t *task) limitCPU(milliCores int64) {

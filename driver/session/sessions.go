@@ -112,6 +112,8 @@ type Grant struct {
 type Cap struct {
 	NUSDPerHour int64            `json:"nusd_per_hour"`
 	Prices      dimension.Prices `json:"prices"`
+	// StandbyNUSDPerHour replaces NUSDPerHour on standby, unless it is nil.
+	StandbyNUSDPerHour *int64 `json:"standby_nusd_per_hour,omitempty"`
 }
 
 // Sessions are a host's sessions to all its servers. All methods are safe for
@@ -351,7 +353,7 @@ func (s *Sessions) OpenLease(ctx context.Context, allocID, task, invocation stri
 		}
 		grant.Prices = wire.PricesOf(p.Vector())
 		if resp.AllowanceNusdPerHour != nil {
-			grant.Cap = &Cap{NUSDPerHour: resp.GetAllowanceNusdPerHour(), Prices: p.Vector()}
+			grant.Cap = &Cap{NUSDPerHour: resp.GetAllowanceNusdPerHour(), Prices: p.Vector(), StandbyNUSDPerHour: resp.StandbyAllowanceNusdPerHour}
 		}
 		for i, nusd := range p.Vector() {
 			if i >= dimension.Core && nusd != 0 {

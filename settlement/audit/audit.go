@@ -119,6 +119,7 @@ func (a *auditor) block(f journal.Frame) {
 		a.books.entry(&b.Entries[i])
 	}
 	a.books.endBlock()
+	a.checkCover(b.Seq)
 	a.signatures(b)
 	a.orders(b)
 	a.invoices(b.Seq)

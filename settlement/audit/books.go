@@ -35,6 +35,7 @@ type books struct {
 	movedOut       *ledger.Transfer        // the first leg of that
 	stakes         stakeBooks
 	pools          poolBooks
+	dollars        dollarBooks
 	follow         []expected // transfers that are to come next
 	legs           int        // of a correction, to come next
 	leg            expected   // what they have in common
@@ -69,6 +70,7 @@ func (b *books) init(r *Report) {
 		depositsMoved: make(map[uint64]int64),
 		stakes:        newStakeBooks(),
 		pools:         newPoolBooks(),
+		dollars:       newDollarBooks(),
 		leases:        make(map[ledger.LeaseID]*lease),
 	}
 }
@@ -119,6 +121,12 @@ func (b *books) entry(e *ledger.Entry) {
 		b.extraAgreed(e, f)
 	case *ledger.LeaseCapped:
 		b.capped(e, f)
+	case *ledger.StandbyCapped:
+		b.standbyCapped(e, f)
+	case *ledger.DollarPayoutsSet:
+		b.dollars.on = f.On
+	case *ledger.EarningsSold:
+		b.sold(e, f)
 	case *ledger.ExtraUsage:
 		b.extraUsage(e, f)
 	case *ledger.LeaseClosed:

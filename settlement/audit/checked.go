@@ -15,7 +15,16 @@ func (b *books) capped(e *ledger.Entry, f *ledger.LeaseCapped) {
 		b.find(CheckCharges, e, "lease %d gets a cap of %d other than at its opening", f.Lease, f.Hourly)
 		return
 	}
-	l.cap = f.Hourly
+	l.cap, l.standbyCap = f.Hourly, f.Hourly
+}
+
+func (b *books) standbyCapped(e *ledger.Entry, f *ledger.StandbyCapped) {
+	l := b.leases[f.Lease]
+	if l == nil || l.cap == 0 || l.usageSeq != 0 || f.Hourly <= 0 {
+		b.find(CheckCharges, e, "lease %d gets a standby cap of %d other than at its opening", f.Lease, f.Hourly)
+		return
+	}
+	l.standbyCap = min(l.cap, f.Hourly)
 }
 
 // checkCap checks the cost of a usage entry against its lease's cap.
@@ -24,8 +33,11 @@ func (b *books) checkCap(e *ledger.Entry, l *lease) {
 		return
 	}
 	ms := e.Usage.Billed.WallMs + e.Usage.Standby.WallMs
-	most := new(big.Int).SetUint64(ms)
-	most.Mul(most, big.NewInt(int64(l.cap)))
+	times := func(ms uint64, hourly ledger.NUSD) *big.Int {
+		return new(big.Int).Mul(new(big.Int).SetUint64(ms), big.NewInt(int64(hourly)))
+	}
+	most := times(e.Usage.Billed.WallMs, l.cap)
+	most.Add(most, times(e.Usage.Standby.WallMs, l.standbyCap))
 	most.Quo(most, big.NewInt(3_600_000))
 	if cost := l.cost.big(); cost.Cmp(most) > 0 {
 		b.find(CheckCharges, e, "lease %d costs %s nUSD in %d ms, but its cap allows %s", l.ID, cost, ms, most)

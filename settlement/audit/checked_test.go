@@ -33,7 +33,7 @@ func (w *world) checkedResults() *world {
 
 func TestF7_CapsAndReportsPassTheAudit(t *testing.T) {
 	w := fullScript()
-	lease, _ := w.l.Lease(w.l.LeaseCount())
+	lease, _ := w.l.LeaseByKey("capped", "t", "1")
 	report, _ := w.l.ReportOf(lease.ID)
 	if lease.Bounds&ledger.BoundCap == 0 || report.State != ledger.FineFinal || report.Plan.Remedy == 0 {
 		t.Fatalf("got bounds %b and %+v, want a lease that was cut and refunded", lease.Bounds, report)

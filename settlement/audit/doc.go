@@ -20,7 +20,9 @@
 //     amount at the rates used (rule M4)
 //   - rates: what the guard made of each proposed rate, and that conversion
 //     pauses and goes on when it must, and says so (rule M6)
-//   - withdrawals: each is requested once and ends once; its money follows
+//   - withdrawals: each is requested once and ends once; its money follows; a
+//     supplier gets no more USD than it has earned, and the treasury covers all claims
+//     after every block (rule M19)
 //   - corrections: each names an entry of its lease, and gives back no more than
 //     was paid; or a deposit, and moves no more than that brought
 //   - stakes: no lease opens on too little stake; unbondings end in their time

@@ -110,6 +110,11 @@ func replay(t *testing.T, dir string) (*ledger.Ledger, map[ledger.CommandKind]bo
 				if o, ok := f.Block.Envelopes[i].Command.(*ledger.Order); ok {
 					done[o.Command.Kind()] = true
 				}
+				if a, ok := ledger.Unwrap(f.Block.Envelopes[i].Command).(*ledger.Approve); ok {
+					if approved, _ := l.Order(a.Order); approved.State == ledger.OrderDone {
+						done[approved.Command.Kind()] = true
+					}
+				}
 			}
 		}
 		l.TakeEntries()

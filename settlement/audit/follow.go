@@ -94,6 +94,7 @@ func (b *books) followFact(e *ledger.Entry) bool {
 			x.reason, x.to, x.ref = ledger.ReasonWithdraw, "external", f.Text
 		}
 		b.expect(x)
+		b.saleEnded(f)
 	case *ledger.CorrectionMade:
 		b.correction(e, f)
 	default:

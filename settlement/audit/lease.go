@@ -30,6 +30,8 @@ type lease struct {
 	extra    *extraBooks // nil: it has no price for an extra dimension
 	cap      ledger.NUSD // per hour; 0: none
 
+	standbyCap ledger.NUSD // per hour on standby, at most cap
+
 	standbyPercent uint8 // of the prices; 0 without a pool
 	// It ended with a charge in JOULE that waits for a rate.
 	deferred bool
@@ -192,11 +194,13 @@ func (b *books) book(e *ledger.Entry, l *lease) {
 		l.accrued += t.Amount
 	case ledger.ReasonConvert:
 		l.accrued -= t.Amount
+		b.countDollars(l, t.Amount)
 		l.lastRate = b.rates.all[t.Rate]
 	case ledger.ReasonCharge:
 		l.held -= t.Amount
 		if t.Currency == ledger.USD {
 			l.charged += t.Amount
+			b.countDollars(l, t.Amount)
 			l.lastRate = b.rates.all[t.Rate]
 		} else {
 			b.convert(t, l)

@@ -37,7 +37,7 @@ func (w *world) receivers() *world {
 // heldEarnings goes on with a card payment that is spent in its waiting period, and then charged back.
 func (w *world) heldEarnings() *world {
 	const paid = 900_000_000 // too little to need an approval
-	w.do(&ledger.SecondRevision{}).must(10)
+	w.do(ledger.RevisionHolds.Command()).must(10)
 	give := func(cmd ledger.Command) {
 		w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "ann", cmd)).must(10)
 	}

@@ -35,3 +35,19 @@ func TestM18_ASupplierSeesWhatIsHeld(t *testing.T) {
 		t.Error("released earnings are still shown as held")
 	}
 }
+
+func TestM19_ASupplierCanChooseDollars(t *testing.T) {
+	s := newSite(t, withHistory)
+	b := s.signIn("supplier", "home-lab")
+	const payouts = "/suppliers/home-lab/payouts"
+	if a := b.get(payouts); strings.Contains(a.text, "Amount in USD") {
+		t.Error("USD is offered before the operator has turned it on")
+	}
+	must(s.api.SetDollarPayouts(t.Context(), &joulev1.SetDollarPayoutsRequest{Key: "on", On: true}))
+	b.get("/suppliers/home-lab").has(http.StatusOK, "can be sold for")
+	b.get(payouts).has(http.StatusOK, "Amount in USD").has(http.StatusOK, "Amount in JOULE")
+	refused := b.post(payouts, "currency", "USD", "amount", "12.34", "to", "my bank").has(http.StatusBadRequest, "can withdraw 0.00 USD now")
+	if strings.Count(refused.text, `value="my bank"`) != 1 {
+		t.Error("what was typed isn't kept in its own form")
+	}
+}

@@ -1,7 +1,9 @@
 package dashboard
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 
 	"connectrpc.com/connect"
 
@@ -124,12 +126,30 @@ func payoutsPage(v *visit) page {
 	requests := call(v, v.api.ListWithdrawals, &joulev1.ListWithdrawalsRequest{
 		Account: "supplier/" + v.Supplier, NewestFirst: true, BeforeId: number[uint32](v, "before"), PageSize: rowsPerPage})
 	funds := v.supplierFunds()
+	address := v.payoutAddress(joulev1.Currency_CURRENCY_JOULE)
+	forms := []payoutForm{{Currency: "JOULE", Amount: money.Number(money.Joule, funds.PayableNj), To: address.To}}
+	if funds.Dollars != nil {
+		const cent = 10_000_000 // banks send whole cents
+		amount := money.Number(money.USD, funds.Dollars.PayableNusd/cent*cent)
+		forms = slices.Insert(forms, 0, payoutForm{Currency: "USD", Amount: amount, To: v.payoutAddress(joulev1.Currency_CURRENCY_USD).To})
+	}
+	for i, form := range forms {
+		if form.Currency == cmp.Or(v.Field("currency"), "JOULE") { // a refused request keeps what was typed
+			forms[i].Amount, forms[i].To = cmp.Or(v.Field("amount"), form.Amount), cmp.Or(v.Field("to"), form.To)
+		}
+	}
 	return page{template: "payouts", Title: "Payouts", Section: "Payouts", Live: true, data: data{
-		"Funds": funds, "Holds": funds.Holds[:min(len(funds.Holds), rowsPerPage)],
-		"Everything": money.Number(money.Joule, funds.PayableNj), "Rate": v.rate(), "Requests": requests.Withdrawals, "Earlier": requests.More,
-		"Address":  call(v, v.api.GetPayoutAddress, &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier, Currency: joulev1.Currency_CURRENCY_JOULE}),
+		"Funds": funds, "Holds": funds.Holds[:min(len(funds.Holds), rowsPerPage)], "Forms": forms, "Address": address,
+		"Rate": v.rate(), "Requests": requests.Withdrawals, "Earlier": requests.More,
 		"Payments": call(v, v.api.ListPayments, &joulev1.ListPaymentsRequest{Supplier: v.Supplier}),
 	}}
+}
+
+// payoutForm is what the form for a payout in one currency starts with.
+type payoutForm struct{ Currency, Amount, To string }
+
+func (v *visit) payoutAddress(currency joulev1.Currency) *joulev1.PayoutAddress {
+	return call(v, v.api.GetPayoutAddress, &joulev1.GetPayoutAddressRequest{Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier, Currency: currency})
 }
 
 // changePayouts requests a payout, or cancels one.
@@ -138,10 +158,14 @@ func changePayouts(v *visit) {
 		call(v, v.api.CancelWithdrawal, &joulev1.CancelWithdrawalRequest{Key: v.Field("key"), WithdrawalId: number[uint32](v, "cancel")})
 		return
 	}
-	nj, err := money.ParsePositive(money.Joule, "amount", v.Field("amount"))
+	unit, currency := money.Joule, joulev1.Currency_CURRENCY_JOULE
+	if v.Field("currency") == "USD" {
+		unit, currency = money.USD, joulev1.Currency_CURRENCY_USD
+	}
+	amount, err := money.ParsePositive(unit, "amount", v.Field("amount"))
 	if err != nil {
 		v.fail(connect.CodeInvalidArgument, "%v", err)
 	}
 	call(v, v.api.RequestWithdrawal, &joulev1.RequestWithdrawalRequest{Key: v.Field("key"), Party: joulev1.Party_PARTY_SUPPLIER, Name: v.Supplier,
-		Currency: joulev1.Currency_CURRENCY_JOULE, Amount: nj, To: v.Field("to")})
+		Currency: currency, Amount: amount, To: v.Field("to")})
 }

@@ -122,6 +122,7 @@ func (l *Ledger) claims() iter.Seq[claim] {
 		}
 		for i, s := range l.suppliers.all() {
 			if !yield(claim{s.joule, accountSupplier, uint32(i), JOULE}) ||
+				s.usd != 0 && !yield(claim{s.usd, accountSupplier, uint32(i), USD}) ||
 				s.stake != 0 && !yield(claim{s.stake, accountStake, uint32(i), JOULE}) ||
 				s.unbonding != 0 && !yield(claim{s.unbonding, accountUnbonding, uint32(i), JOULE}) {
 				return
@@ -221,6 +222,9 @@ func (l *Ledger) partyAccount(prefix, name string, cur Currency) AccountID {
 		return l.customers.get(int(c)).account(cur)
 	case accountPrefixes[accountSupplier], accountPrefixes[accountStake], accountPrefixes[accountUnbonding]:
 		id, ok := supplierNamed(l, name)
+		if ok && cur == USD && prefix == accountPrefixes[accountSupplier] {
+			return l.suppliers.get(int(id)).usd
+		}
 		if !ok || cur != JOULE {
 			return 0
 		}

@@ -58,6 +58,8 @@ func (l *Ledger) checkGiver(now Time, o *Order, needs sensitivity) Result {
 		return l.checkNotHeld()
 	case o.Role == RoleCashier && l.failsOthersClaim(o):
 		return refuse(CodeForbidden, "somebody else is paying this withdrawal: only they or an operator can give it back")
+	case l.cashierReleasesEarnings(o):
+		return refuse(CodeForbidden, "only an operator can release held earnings")
 	case needs == needsNothing, o.Role == RoleOperator, o.Role == RoleCashier && payment, l.isSelfService(o):
 		return Result{}
 	}
@@ -161,7 +163,7 @@ func (l *Ledger) closingValue(c *CloseCustomer) (value NUSD) {
 
 func (l *Ledger) voidedValue(c *VoidFine) NUSD {
 	f, _ := l.Fine(c.Fine)
-	return l.inUSD(int64(f.Plan.Taken()), JOULE)
+	return max(l.inUSD(int64(f.Plan.Taken()), JOULE), l.reportValue(c.Fine), l.finedDollars(&f))
 }
 
 func (l *Ledger) withdrawalsValue(ids ...WithdrawalID) (value NUSD) {

@@ -17,7 +17,7 @@ type Capture struct{ frozen Ledger }
 // is all that has to be kept.
 func (l *Ledger) Capture() *Capture {
 	return &Capture{frozen: Ledger{
-		now: l.now, policy: l.policy, entryCount: l.entryCount, revised: l.revised, revisedTwice: l.revisedTwice, amended: l.amended,
+		now: l.now, policy: l.policy, entryCount: l.entryCount, revision: l.revision,
 		rates:       slices.Clip(l.rates),
 		inForce:     l.inForce,
 		pause:       l.pause,
@@ -75,8 +75,10 @@ func (l *Ledger) Capture() *Capture {
 
 		restrictions:  slices.Clone(l.restrictions),
 		hasCaps:       l.hasCaps,
-		holdsEarnings: l.holdsEarnings,
 		earningsHolds: slices.Clone(l.earningsHolds),
+		dollarPayouts: l.dollarPayouts,
+		sales:         slices.Clone(l.sales),
+		deadlines:     slices.Clone(l.deadlines),
 	}}
 }
 

@@ -132,8 +132,8 @@ const (
 	KindForget      CommandKind = 106
 	KindRecallLease CommandKind = 107
 
-	KindAmendedRevision CommandKind = 108 // a SecondRevision with its amendment
-	KindHoldingRevision CommandKind = 109 // a SecondRevision with both amendments
+	KindAmendedRevision CommandKind = 108 // a SecondRevision to RevisionFineOrder
+	KindHoldingRevision CommandKind = 109 // a SecondRevision to RevisionHolds
 
 	KindDiscardMeasurement CommandKind = 110
 
@@ -143,9 +143,16 @@ const (
 	KindRecordRoundTrips CommandKind = 113
 	KindSetCountry       CommandKind = 114
 
+	KindDollarRevision         CommandKind = 115 // a SecondRevision to RevisionDollars
+	KindSetDollarPayouts       CommandKind = 116
+	KindSuspendSupplier        CommandKind = 117
+	KindResumeSupplier         CommandKind = 118
+	KindOpenStandbyCappedLease CommandKind = 119 // an OpenLease with a cap for standby time
+	KindSetLeaseDeadline       CommandKind = 120
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindSetCountry, dimension.LastKind)
+	KindLast = max(KindSetLeaseDeadline, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -281,6 +288,8 @@ func descriptions() [KindLast + 1]describer {
 		KindApprove: command[Approve]{apply: (*Ledger).approveNothing, needs: needsSignature,
 			words: `approve order {{.Order}} (hash {{printf "%.8x" .Hash}})`},
 		KindRefuseOrder: command[RefuseOrder]{apply: (*Ledger).refuseOrder, needs: needsSignature,
+			when:  func(l *Ledger, _ *Order, c *RefuseOrder) bool { return l.refusedValue(c) == 0 },
+			value: (*Ledger).refusedValue,
 			words: `refuse order {{.Order}}: {{quote .Why}}`},
 
 		KindCreateSignInLink: command[CreateSignInLink]{apply: (*Ledger).createSignInLink, brief: true, needs: needsNothing}, // a session's orders need the same signatures as its token's
@@ -335,9 +344,9 @@ func descriptions() [KindLast + 1]describer {
 		KindCancelInvoice: command[CancelInvoice]{apply: (*Ledger).cancelInvoice, needs: needsNothing,
 			words: `cancel the invoice of customer {{.Customer}} for {{.Month}}`},
 
-		KindSecondRevision: command[SecondRevision]{keyless: (*Ledger).secondRevision, least: func() Command { return &SecondRevision{Unamended: true} }},
+		KindSecondRevision: command[SecondRevision]{keyless: (*Ledger).secondRevision, least: func() Command { return &SecondRevision{Number: RevisionScopedKeys} }},
 		KindRestrictPayouts: command[RestrictPayouts]{apply: (*Ledger).restrictPayouts, needs: needsSignature, givers: []Role{RoleCashier}, pasted: "Ref",
-			words: `{{restriction .}}`},
+			when: (*Ledger).isRoutineRestriction, value: (*Ledger).ReleasedValue, words: `{{restriction .}}`},
 		KindIssueCreditNotes: variant{KindIssueInvoice, func() Command { return &IssueInvoice{Credits: []Credit{{}}} }},
 		KindStartRecovery:    command[StartRecovery]{apply: (*Ledger).startRecovery, needs: needsNothing},
 		KindConfirmRecovery: command[ConfirmRecovery]{apply: (*Ledger).confirmRecovery,
@@ -354,8 +363,8 @@ func descriptions() [KindLast + 1]describer {
 		KindForget:      command[Forget]{keyless: (*Ledger).forget},
 		KindRecallLease: command[RecallLease]{apply: (*Ledger).recallLease, brief: true, needs: needsNothing},
 
-		KindAmendedRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{WithoutHolds: true} }},
-		KindHoldingRevision: variant{KindSecondRevision, func() Command { return new(SecondRevision) }},
+		KindAmendedRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionFineOrder} }},
+		KindHoldingRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionHolds} }},
 
 		KindDiscardMeasurement: command[DiscardMeasurement]{apply: (*Ledger).discardMeasurement, brief: true, needs: needsNothing},
 
@@ -366,5 +375,14 @@ func descriptions() [KindLast + 1]describer {
 		KindRecordRoundTrips: command[RecordRoundTrips]{apply: (*Ledger).recordRoundTrips, brief: true, needs: needsNothing},
 		KindSetCountry: command[SetCountry]{apply: (*Ledger).setCountry, needs: needsNothing, givers: []Role{RoleSupplier},
 			words: `declare host {{.Host}} to be in {{or .Country "no country"}}{{if .Overrule}}, overruling its refutations{{end}}`},
+
+		KindDollarRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionDollars} }},
+		KindSetDollarPayouts: command[SetDollarPayouts]{apply: (*Ledger).setDollarPayouts, setting: "suppliers' payouts in USD",
+			words: `{{if .On}}on{{else}}off{{end}}`},
+		KindSuspendSupplier: command[SuspendSupplier]{apply: (*Ledger).suspendSupplier, needs: needsSignature,
+			words: `suspend supplier {{.Supplier}}: {{quote .Why}}`},
+		KindResumeSupplier:         command[ResumeSupplier]{apply: (*Ledger).resumeSupplier, words: `resume supplier {{.Supplier}}`},
+		KindOpenStandbyCappedLease: variant{KindOpenLease, func() Command { return &OpenLease{StandbyCap: 1} }},
+		KindSetLeaseDeadline:       command[SetLeaseDeadline]{apply: (*Ledger).setLeaseDeadline, brief: true, needs: needsNothing},
 	}
 }

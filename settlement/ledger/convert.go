@@ -39,16 +39,18 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 			l.transfer(&Transfer{Debit: le.hold, Credit: accruedUSD, Amount: int64(amount), Reason: ReasonAccrue, Lease: id})
 			le.Unconverted = total
 			l.pending.add(uint64(id))
+			l.holdCharge(le, amount)
 		}
 	} else {
 		if amount > 0 {
 			l.transfer(&Transfer{Debit: le.hold, Credit: treasuryUSD, Amount: int64(amount), Reason: ReasonCharge, Lease: id, Rate: rate.ID})
+			l.holdCharge(le, amount)
 		}
-		paidBefore := le.Paid
+		convertedBefore, paidBefore := le.Charged-le.Unconverted, le.Paid
 		l.convertAccrued(id, le, le.Unconverted, rate)
 		le.Carry = rem
 		l.pay(id, le, treasuryJoule, nj, rate)
-		l.holdEarnings(le, total, le.Paid-paidBefore)
+		l.noteEarnings(le, conversion{before: convertedBefore, dollars: total, paid: le.Paid - paidBefore, late: total > amount})
 	}
 	le.Hold -= int64(amount)
 	le.HeldNUSD -= amount
@@ -173,11 +175,30 @@ func (l *Ledger) convertWaiting(id LeaseID, le *LeaseRow, have int64) {
 		return
 	}
 	nj, rem, _ := gross(amount, le.Carry, rate.NUSDPerJoule)
+	convertedBefore, paidBefore := le.Charged-le.Unconverted, le.Paid
 	l.convertAccrued(id, le, amount, rate)
 	le.Carry = rem
-	paidBefore := le.Paid
 	l.pay(id, le, treasuryJoule, nj, rate)
-	l.holdEarnings(le, amount, le.Paid-paidBefore)
+	l.noteEarnings(le, conversion{before: convertedBefore, dollars: amount, paid: le.Paid - paidBefore, late: true})
+}
+
+// conversion is an amount of a lease's USD for which its supplier was just paid.
+type conversion struct {
+	before  NUSD // what the lease had converted until then
+	dollars NUSD
+	paid    NJ
+	late    bool // some of it was charged earlier
+}
+
+// noteEarnings adds a conversion to its supplier's holds and claim.
+func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
+	earned := EarningsHold{Charged: c.dollars, Amount: c.paid}
+	if !l.follows(RevisionDollars) {
+		l.holdEarnings(le, earned)
+		return
+	}
+	earned.Dollars = l.addToClaim(le, c)
+	l.fillHolds(le, earned)
 }
 
 // settle makes up for a charge that was deferred.

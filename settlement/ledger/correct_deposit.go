@@ -86,7 +86,7 @@ func (l *Ledger) correctDeposit(c *CorrectDeposit) Result {
 	}
 	to := external(c.Currency)
 	mustHave := c.Amount
-	if l.revised && c.Currency == USD && c.To == "" {
+	if l.follows(RevisionDebts) && c.Currency == USD && c.To == "" {
 		mustHave = 0
 	}
 	from, res := l.payer(PartyCustomer, c.Customer, c.Currency, mustHave)

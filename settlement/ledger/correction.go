@@ -170,7 +170,16 @@ func (l *Ledger) correct(c *Correct) Result {
 		left[t.Credit] += t.Amount
 		transfers = append(transfers, t)
 	}
-	l.reduceHolds(le, NJ(sums.fromSupplier-l.corrected[c.Lease].fromSupplier))
+	supplier, taken := l.supplierOf(le.supplier), NJ(sums.fromSupplier-l.corrected[c.Lease].fromSupplier)
+	claim := l.DollarClaim(supplier)
+	if treasury, moved := left[treasuryUSD]; moved {
+		claimed := l.claimedDollars - claim.Dollars + claim.less(taken, le).Dollars
+		if res := checkCover(treasury, claimed); res.Code != CodeOK {
+			return res
+		}
+	}
+	l.takeFromClaim(supplier, taken, le)
+	l.reduceHolds(le, taken)
 	i, row := l.corrections.add()
 	id := CorrectionID(i)
 	*row = Correction{ID: id, Lease: c.Lease, Corrects: c.Entry, At: l.now, Legs: slices.Clone(c.Legs), Operator: c.Operator, Why: c.Why}

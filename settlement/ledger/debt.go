@@ -66,6 +66,9 @@ func (l *Ledger) writeOff(c *WriteOff) Result {
 	case amount == 0:
 		amount = debt
 	}
+	if res := l.checkLost(id, amount); res.Code != CodeOK {
+		return res
+	}
 	if l.losses == 0 {
 		l.losses = l.openAccount(accountLosses, 0, "", USD)
 	}
@@ -73,6 +76,18 @@ func (l *Ledger) writeOff(c *WriteOff) Result {
 	l.note(&DebtWrittenOff{Customer: id, Amount: NUSD(amount), Operator: c.Operator, Why: c.Why})
 	l.transfer(&Transfer{Debit: l.losses, Credit: l.customers.get(int(id)).owed, Amount: amount, Reason: ReasonWriteOff})
 	return Result{ID: uint64(amount)}
+}
+
+// checkLost refuses to write off what the customer's holds and open withdrawals can repay. After a
+// write-off, the customer could spend or withdraw that money, and nothing would be held.
+func (l *Ledger) checkLost(id CustomerID, amount int64) Result {
+	c := l.customers.get(int(id))
+	recoverable := l.balance(c.hold(USD)) + l.requestedOf(c.account(USD))
+	if !l.follows(RevisionDollars) || amount <= l.debt(id)-recoverable {
+		return Result{}
+	}
+	return refuse(CodeInsufficient, "customer %q still has %s in open leases and withdrawals, which repays its debt of %s when they end: end them first",
+		l.customerName(id), money(recoverable, USD), money(l.debt(id), USD))
 }
 
 // debt is what a customer owes, in nUSD.

@@ -4,7 +4,7 @@ import "slices"
 
 // command describes the command type C. Only apply is required: by default a command is for
 // operators and needs a quorum, so a new one is safe until somebody decides otherwise.
-// Journals replay by brief, needs, when, value and a cashier among givers: don't change them after a release.
+// Journals replay by brief, needs, when, value and a cashier among givers: after a release, only a Revision may change them.
 type command[C any] struct {
 	apply   func(*Ledger, *C) Result         // carries it out, once per key (rule M7)
 	keyless func(*Ledger, string, *C) Result // replaces apply for a command without a key, and refuses one
@@ -22,9 +22,8 @@ type command[C any] struct {
 
 // Description is what other packages need to know about a kind of command.
 type Description struct {
-	// Givers are the roles besides operators that may call the procedure named after the command.
-	// The server limits a customer or supplier by the request's field customer, supplier or host.
-	// Procedures that need another check have a rule in server/access.go instead.
+	// Givers are the roles besides operators that give the command. The ledger takes a cashier's
+	// command only if it is listed here. server/access_table.go decides who may call a procedure.
 	Givers []Role
 	// Words is a text/template that package order executes on the command.
 	Words string

@@ -10,7 +10,7 @@
 // but where in memory a row's number stands. A Ledger is not safe for
 // concurrent use; what only reads may run beside what only reads.
 //
-// Rules M1 to M9, M18, U2 to U4, U6, S1 to S3, F1 to F5, O1 to O4 and T4 (docs/internals/rules.md) are
+// Rules M1 to M9, M18, M19, U2 to U4, U6, S1 to S3, F1 to F5, O1 to O4 and T4 (docs/internals/rules.md) are
 // implemented here and nowhere else; each has a test that names it.
 //
 // # Pools

@@ -37,7 +37,7 @@ func (a dueItem) compare(b dueItem) int {
 	return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.kind, b.kind), cmp.Compare(a.id, b.id))
 }
 
-// dueHeap has the first to fall due on top. Before the amendment of SecondRevision, it also
+// dueHeap has the first to fall due on top. Before RevisionFineOrder, it also
 // keeps the ends that fines had earlier.
 type dueHeap []dueItem
 
@@ -77,7 +77,7 @@ func (l *Ledger) currentlyDue() dueHeap {
 
 // cancelEnd takes an open fine out of the heap. It must precede a change of the fine's end.
 func (l *Ledger) cancelEnd(f *Fine) {
-	if l.amended {
+	if l.follows(RevisionFineOrder) {
 		heap.Remove(&l.due, slices.Index(l.due, dueItem{at: f.Ends, kind: dueFine, id: uint32(f.ID)}))
 	}
 }

@@ -41,6 +41,10 @@ type EarningsHold struct {
 	Until    Time // UntilLifted unless the reason is HoldCardPayment
 	Charged  NUSD // what the customer paid
 	Amount   NJ   // what the supplier got for that
+
+	// Not in Fields: snapshots have these from RevisionDollars on.
+	Unconverted NUSD // the part of Charged that the supplier hasn't been paid for yet
+	Dollars     NUSD // the part of the supplier's DollarClaim that is held
 }
 
 // Fields implements Lister.
@@ -58,10 +62,14 @@ func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 	part := *h
 	if charged < h.Charged {
 		part.Charged = charged
-		part.Amount = NJ(u128{}.addMul(uint64(h.Amount), uint64(charged)).divSat(uint64(h.Charged)))
+		part.Amount = scale(h.Amount, charged, h.Charged)
+		part.Unconverted = scale(h.Unconverted, charged, h.Charged)
+		part.Dollars = scale(h.Dollars, charged, h.Charged)
 	}
 	h.Charged -= part.Charged
 	h.Amount -= part.Amount
+	h.Unconverted -= part.Unconverted
+	h.Dollars -= part.Dollars
 	return part
 }
 
@@ -86,6 +94,8 @@ func (s *earningsHolds) add(h EarningsHold) {
 	row := &(*s)[i]
 	row.Charged = plus(row.Charged, h.Charged)
 	row.Amount = NJ(addSat(int64(row.Amount), int64(h.Amount)))
+	row.Unconverted = plus(row.Unconverted, h.Unconverted)
+	row.Dollars = plus(row.Dollars, h.Dollars)
 }
 
 // span returns where a customer's holds are.
@@ -156,26 +166,26 @@ func (l *Ledger) beyondHolds(id SupplierID, held NJ) NJ {
 	return NJ(l.balance(s.joule)) + l.bonded(s) + l.balanceOr0(s.unbonding) - held
 }
 
-func (l *Ledger) payableBeside(id SupplierID, held NJ) NJ {
-	balance := NJ(l.balance(l.suppliers.get(int(id)).joule))
-	return max(0, min(balance, l.beyondHolds(id, held)))
-}
-
-// Payable returns how much of its balance a supplier may withdraw at a time.
+// Payable returns how much of its balance a supplier may withdraw at a time. Requests, automatic
+// payouts and sales for USD all go by it.
 func (l *Ledger) Payable(now Time, id SupplierID) NJ {
-	if !l.suppliers.has(int(id)) {
+	if !l.suppliers.has(int(id)) || l.Suspended(id) {
 		return 0
 	}
-	return l.payableBeside(id, l.heldEarnings(now, id))
+	balance := NJ(l.balance(l.suppliers.get(int(id)).joule))
+	return max(0, min(balance, l.beyondHolds(id, l.heldEarnings(now, id))))
 }
 
-// checkPayable refuses a supplier's new withdrawal of earnings that are held.
+// checkPayable refuses a supplier's new withdrawal of more than is payable.
 func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
-	held := l.heldEarnings(l.now, id)
-	payable := int64(l.payableBeside(id, held))
+	payable := int64(l.Payable(l.now, id))
 	if amount <= payable {
 		return Result{}
 	}
+	if res := l.checkNotSuspended(id); res.Code != CodeOK {
+		return res
+	}
+	held := l.heldEarnings(l.now, id)
 	why := "customers' payments can be or were taken back"
 	if len(l.reportHolds(l.now, id)) > 0 {
 		why = "customers have reported leases, or their payments can be taken back"
@@ -209,16 +219,16 @@ func (l *Ledger) checkRemedies(id CustomerID, amount int64) Result {
 }
 
 func (l *Ledger) restoreEarningsHolds(st *State) error {
-	if st.HoldsEarnings && !st.Amended || !st.HoldsEarnings && len(st.EarningsHolds) > 0 {
-		return fmt.Errorf("restore ledger: amended is %v, holds_earnings is %v, with %d holds", st.Amended, st.HoldsEarnings, len(st.EarningsHolds))
+	if !l.follows(RevisionHolds) && len(st.EarningsHolds) > 0 {
+		return fmt.Errorf("restore ledger: revision %d has %d holds", l.revision, len(st.EarningsHolds))
 	}
 	for i, h := range st.EarningsHolds {
 		known := l.customers.has(int(h.Customer)) && l.suppliers.has(int(h.Supplier)) && h.Reason >= HoldCardPayment && h.Reason <= HoldWrittenOff
 		ordered := i == 0 || compareHolds(st.EarningsHolds[i-1], h) < 0
-		if !known || !ordered || h.Until <= 0 || h.Charged <= 0 || h.Amount < 0 {
+		if !known || !ordered || h.Until <= 0 || h.Charged <= 0 || h.Amount < 0 || h.Dollars < 0 || h.Unconverted < 0 || h.Unconverted > h.Charged {
 			return fmt.Errorf("restore earnings hold %d: %+v is out of range or out of order", i+1, h)
 		}
 	}
-	l.holdsEarnings, l.earningsHolds = st.HoldsEarnings, slices.Clone(st.EarningsHolds)
+	l.earningsHolds = slices.Clone(st.EarningsHolds)
 	return nil
 }

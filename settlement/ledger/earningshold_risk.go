@@ -3,7 +3,6 @@ package ledger
 import (
 	"cmp"
 	"slices"
-	"strings"
 )
 
 // A customer's money is at risk while a card payment is in its waiting period, and after a payment
@@ -133,9 +132,44 @@ func (s earningsHolds) charged() (sum NUSD) {
 
 func (l *Ledger) dropEndedHolds(id CustomerID) { l.earningsHolds.replace(id, l.holdsFrom(l.now, id)) }
 
-// holdEarnings holds what a supplier was just paid for a charge, as far as the charge spent money at risk.
-func (l *Ledger) holdEarnings(le *LeaseRow, charged NUSD, paid NJ) {
-	if !l.holdsEarnings || l.lent == 0 && len(l.restrictions) == 0 {
+// holdCharge must follow a charge at once, while the ledger can tell which money it has spent. The supplier
+// may be paid much later, and fillHolds then adds the JOULE.
+func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
+	if l.follows(RevisionDollars) {
+		l.holdEarnings(le, EarningsHold{Charged: charged, Unconverted: charged})
+	}
+}
+
+// holdUnconverted calls holdCharge for the charges from before RevisionDollars that wait for their conversion.
+func (l *Ledger) holdUnconverted() {
+	for id, ok := l.pending.next(1); ok; id, ok = l.pending.next(id + 1) {
+		if le := l.leases.get(int(id)); le.Unconverted > 0 {
+			l.holdCharge(le, le.Unconverted)
+		}
+	}
+}
+
+// fillHolds adds what a lease's supplier was just paid to its holds that wait for a conversion.
+func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) {
+	if len(l.earningsHolds) == 0 {
+		return
+	}
+	supplier, holds := l.supplierOf(le.supplier), l.earningsHolds.of(le.Customer)
+	for i := range slices.Backward(holds) {
+		h := &holds[i]
+		if h.Supplier != supplier || h.Unconverted == 0 {
+			continue
+		}
+		part := earned.cut(h.Unconverted)
+		h.Unconverted -= part.Charged
+		h.Amount = NJ(addSat(int64(h.Amount), int64(part.Amount)))
+		h.Dollars = plus(h.Dollars, part.Dollars)
+	}
+}
+
+// holdEarnings holds the earnings from the customer's latest charge, as far as that spent money at risk.
+func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
+	if !l.follows(RevisionHolds) || l.lent == 0 && len(l.restrictions) == 0 {
 		return
 	}
 	id := le.Customer
@@ -148,17 +182,21 @@ func (l *Ledger) holdEarnings(le *LeaseRow, charged NUSD, paid NJ) {
 	if owesOnlyCredit {
 		return
 	}
-	funds := l.unspent(id)
-	before, after := all.spent(plus(charged, max(funds, -charged))), all.spent(funds)
+	fundsAfter := l.unspent(id)
+	fundsBefore := earned.Charged + fundsAfter // both are parts of the USD that exists, so this fits
+	fundsBefore = max(fundsBefore, 0)          // a credit line that was used isn't money at risk
+	before, after := all.spent(fundsBefore), all.spent(fundsAfter)
 	atRisk := after.total() - before.total()
 	if atRisk <= 0 {
 		return
 	}
-	if stored.charged() > before.total() {
+	hasEndedHolds := stored.charged() > before.total()
+	if hasEndedHolds {
 		l.earningsHolds.replace(id, stored.fitTo(before, l.now, disputed))
 	}
 	last := after[len(after)-1]
-	earned := EarningsHold{Customer: id, Supplier: l.hosts.get(int(le.Host)).supplier, Reason: last.reason, Until: last.until, Charged: charged, Amount: paid}
+	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
+	earned.Reason, earned.Until = last.reason, last.until
 	l.earningsHolds.add(earned.cut(atRisk))
 }
 
@@ -177,7 +215,7 @@ func (l *Ledger) noteBeforeReversal(from AccountID) beforeReversal {
 // holdAfterReversal holds what suppliers have earned from the deposit in an entry, which was just
 // taken back. If the deposit had no waiting period, or that has ended, nothing of it is held yet.
 func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
-	if !l.holdsEarnings {
+	if !l.follows(RevisionHolds) {
 		return
 	}
 	id := before.customer
@@ -197,23 +235,47 @@ func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
 // holdLatestEarnings holds the earnings from so much more of a customer's latest charges. It finds
 // them in the leases that were open since a time, and that aren't forgotten.
 func (l *Ledger) holdLatestEarnings(id CustomerID, lacking NUSD, since Time) {
+	leases := l.leasesOpenSince(id, since)
+	if l.follows(RevisionDollars) {
+		lacking = l.holdUpTo(lacking, id, leases, func(h EarningsHold) EarningsHold {
+			return EarningsHold{Charged: h.Unconverted, Unconverted: h.Unconverted}
+		})
+	}
+	l.holdUpTo(lacking, id, leases, func(h EarningsHold) EarningsHold {
+		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars}
+	})
+}
+
+// holdUpTo holds one part of a customer's leases, as far as that isn't held already, and returns what is
+// still lacking. part picks what is converted, or what isn't.
+func (l *Ledger) holdUpTo(lacking NUSD, id CustomerID, leases []LeaseID, part func(EarningsHold) EarningsHold) NUSD {
 	alreadyHeld := map[SupplierID]NUSD{} // never ranged over
 	for _, h := range l.earningsHolds.of(id) {
-		alreadyHeld[h.Supplier] = plus(alreadyHeld[h.Supplier], h.Charged)
+		alreadyHeld[h.Supplier] = plus(alreadyHeld[h.Supplier], part(h).Charged)
 	}
-	for _, lease := range l.leasesOpenSince(id, since) {
-		le := l.leases.get(int(lease))
-		supplier := l.hosts.get(int(le.Host)).supplier
-		earned := EarningsHold{Customer: id, Supplier: supplier, Reason: HoldChargeback, Until: UntilLifted,
-			Charged: le.Charged - le.Unconverted, Amount: max(0, le.Paid-NJ(max(0, l.corrected[lease].fromSupplier)))}
-		alreadyHeld[supplier] -= earned.cut(alreadyHeld[supplier]).Charged
-		part := earned.cut(lacking)
-		l.earningsHolds.add(part)
-		lacking -= part.Charged
+	for _, lease := range leases {
 		if lacking == 0 {
-			return
+			break
 		}
+		earned := part(l.earnedBy(lease))
+		earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
+		earned.Reason, earned.Until = HoldChargeback, UntilLifted
+		alreadyHeld[earned.Supplier] -= earned.cut(alreadyHeld[earned.Supplier]).Charged
+		held := earned.cut(lacking)
+		l.earningsHolds.add(held)
+		lacking -= held.Charged
 	}
+	return lacking
+}
+
+// earnedBy returns the amounts of a hold on all of a lease's earnings.
+func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
+	le := l.leases.get(int(id))
+	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id)}
+	if l.follows(RevisionDollars) {
+		earned.Dollars = le.dollarsFor(earned.Amount)
+	}
+	return earned
 }
 
 // leasesOpenSince returns a customer's leases in USD that were open at or after a time: the open
@@ -257,7 +319,8 @@ func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
 		if h.Supplier == supplier && taken > 0 && h.Amount > 0 {
 			left := max(0, h.Amount-taken)
 			taken -= h.Amount - left
-			h.Charged = NUSD(u128{}.addMul(uint64(h.Charged), uint64(left)).divSat(uint64(h.Amount)))
+			h.Charged = h.Unconverted + scale(h.Charged-h.Unconverted, left, h.Amount)
+			h.Dollars = scale(h.Dollars, left, h.Amount)
 			h.Amount = left
 		}
 		holds.add(h)
@@ -265,9 +328,9 @@ func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
 	l.earningsHolds.replace(le.Customer, holds)
 }
 
-// releaseEarnings ends the holds that a reference names, if it does: see EarningsRefPrefix.
-func (l *Ledger) releaseEarnings(id CustomerID, ref string) bool {
-	name, ok := strings.CutPrefix(ref, EarningsRefPrefix)
+// releaseEarnings ends the holds that a command's reference names, if it does: see EarningsRefPrefix.
+func (l *Ledger) releaseEarnings(id CustomerID, c *RestrictPayouts) bool {
+	name, ok := c.releasedSupplier()
 	if !ok {
 		return false
 	}

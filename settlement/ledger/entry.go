@@ -58,6 +58,9 @@ const (
 	EntryLeaseRecalled   EntryKind = 49
 	EntryLeaseCapped     EntryKind = 50
 	EntryLeaseReported   EntryKind = 51
+	EntryStandbyCapped   EntryKind = 52
+	EntryDollarPayouts   EntryKind = 53
+	EntryEarningsSold    EntryKind = 54
 )
 
 // Reason is why a transfer was made. Replicated: append only.
@@ -91,6 +94,8 @@ const (
 	ReasonRepay           Reason = 23 // customer → owed
 	ReasonWriteOff        Reason = 24 // losses → owed
 	ReasonCreditLine      Reason = 25 // credit → customer, and back
+	ReasonSell            Reason = 26 // supplier → withdrawing → treasury (JOULE), and treasury → supplier (USD)
+	ReasonSellReturn      Reason = 27 // both back, if the withdrawal fails
 )
 
 // Entry is one line of the journal. Seq is dense from 1 over the whole ledger.
@@ -200,6 +205,9 @@ var facts = [...]func() Fact{
 	EntryLeaseRecalled:   factOf[LeaseRecalled],
 	EntryLeaseCapped:     factOf[LeaseCapped],
 	EntryLeaseReported:   factOf[LeaseReported],
+	EntryStandbyCapped:   factOf[StandbyCapped],
+	EntryDollarPayouts:   factOf[DollarPayoutsSet],
+	EntryEarningsSold:    factOf[EarningsSold],
 }
 
 func factOf[F any, P interface {

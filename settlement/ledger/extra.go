@@ -75,14 +75,17 @@ func (l *Ledger) openExtra(id LeaseID, x *ExtraLease) {
 		l.hasCaps = true
 		l.note(&LeaseCapped{Lease: id, Hourly: x.Cap.Hourly})
 	}
+	if x.Cap.StandbyHourly != 0 {
+		l.note(&StandbyCapped{LeaseCapped{Lease: id, Hourly: x.Cap.StandbyHourly}})
+	}
 }
 
 // newExtra returns the extra dimensions of a new lease, or nil if the offer prices none and there is no cap.
-func newExtra(offer ExtraPrices, limits ExtraLimits, hourlyCap NUSD) *ExtraLease {
-	if offer == (ExtraPrices{}) && hourlyCap == 0 {
+func newExtra(offer ExtraPrices, limits ExtraLimits, limit LeaseCap) *ExtraLease {
+	if offer == (ExtraPrices{}) && limit.Hourly == 0 {
 		return nil
 	}
-	x := &ExtraLease{ExtraAgreed: ExtraAgreed{Prices: offer}, Cap: LeaseCap{Hourly: hourlyCap}}
+	x := &ExtraLease{ExtraAgreed: ExtraAgreed{Prices: offer}, Cap: limit}
 	for i, price := range offer {
 		if price != 0 {
 			most := dimension.Extra(i).MaxPerMs

@@ -494,10 +494,12 @@ func (l *Ledger) fineDue(id FineID) {
 	l.note(&FineChanged{ID: id, State: f.State, FinalAt: f.Ends})
 	if f.State == FineFinal && f.IsReport() {
 		l.lowerRank(f)
+		l.noteConviction(f)
 	}
 	if f.Plan.Taken() == 0 {
 		return
 	}
+	l.takeFromClaim(f.Plan.Supplier, f.Plan.Taken(), l.reportedLease(f))
 	escrow := l.escrowAccount()
 	t := Transfer{Lease: f.Plan.Lease, Ref: ref("fine", id), Reason: ReasonRemedy}
 	if f.Plan.Remedy > 0 {
@@ -519,6 +521,16 @@ func (l *Ledger) FineCount() FineID { return FineID(l.fines.len()) }
 
 // Fine returns a fine. Its lists may not be changed.
 func (l *Ledger) Fine(id FineID) (Fine, bool) { return rowOf(&l.fines, id) }
+
+// RemediedLeases returns a customer's leases whose fines have a remedy, and ended in a period.
+func (l *Ledger) RemediedLeases(id CustomerID, from, to Time) (leases []LeaseID) {
+	for _, f := range l.fines.all() {
+		if f.Plan.Customer == id && f.State == FineFinal && f.Plan.Remedy > 0 && f.Ends >= from && f.Ends < to {
+			leases = append(leases, f.Plan.Lease)
+		}
+	}
+	return leases
+}
 
 // NextFineOf returns a supplier's first fine or proposal above after, or a number above FineCount.
 func (l *Ledger) NextFineOf(id SupplierID, after FineID) FineID {

@@ -180,7 +180,7 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	if remedy > 0 {
 		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
 	}
-	if remedy > 0 && l.revisedTwice {
+	if remedy > 0 && l.follows(RevisionScopedKeys) {
 		p.Remedy = min(p.Remedy, l.uncompensated(p, le))
 	}
 }

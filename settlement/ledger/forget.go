@@ -65,7 +65,7 @@ func (l *Ledger) forget(key string, _ *Forget) Result {
 	switch {
 	case key != "":
 		return refuse(CodeInvalid, "key must be empty for what forgets, got %s", quote(key))
-	case !l.revisedTwice || l.now == 0:
+	case !l.follows(RevisionScopedKeys) || l.now == 0:
 		return refuse(CodeForbidden, "the ledger forgets only after the second revision of its rules")
 	case l.forked:
 		return refuse(CodeForbidden, "a fork of the ledger can't forget")

@@ -42,7 +42,7 @@ func nested[C Command](f *Fields, cmd *C, outer CommandKind) {
 	Num(f, "kind", &kind)
 	if f.In != nil {
 		read, ok := NewCommand(kind).(C)
-		if !ok || kind == outer || kind == KindOpenCappedLease { // a cap is always outermost
+		if !ok || kind == outer || kind == KindOpenCappedLease || kind == KindOpenStandbyCappedLease { // a cap is always outermost
 			f.In.FailUnknown("kind", at, uint64(kind))
 			return
 		}

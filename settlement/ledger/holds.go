@@ -15,7 +15,7 @@ const holdMinMs = 10_000
 
 // minimumMs is the time that a hold must cover, for a lease with this slice.
 func (l *Ledger) minimumMs(sliceMs uint32) uint32 {
-	if l.revised {
+	if l.follows(RevisionDebts) {
 		return min(sliceMs, holdMinMs)
 	}
 	return sliceMs
@@ -41,7 +41,7 @@ func plus(a, b NUSD) NUSD { return NUSD(addSat(int64(a), int64(b))) }
 // refill raises an open lease's hold to what it owes plus ahead, or plus its share of
 // the free money if that is less.
 func (l *Ledger) refill(id LeaseID, le *LeaseRow, owed, ahead NUSD) {
-	if l.revised {
+	if l.follows(RevisionDebts) {
 		minimum := l.minimum(id, le)
 		l.reclaim(id, le, plus(owed, minimum))
 		ahead = max(minimum, min(ahead, l.share(le)))
@@ -120,7 +120,7 @@ func (l *Ledger) surplusOf(id LeaseID, le *LeaseRow) (surplus, bool) {
 // hold of want lacks. It returns what it found and what is still lacking, and changes nothing.
 func (l *Ledger) findSurplus(id LeaseID, le *LeaseRow, want NUSD) (found []surplus, left shortfall) {
 	left = l.shortfallOf(le, want)
-	if !l.revised {
+	if !l.follows(RevisionDebts) {
 		return nil, left
 	}
 	for at := l.running.first(le.Customer); at != 0 && (left.budget > 0 || left.funds > 0); at = l.running.next(at) {

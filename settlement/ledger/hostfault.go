@@ -69,7 +69,7 @@ func (l *Ledger) inheritFaults(id HostID, supplier SupplierID) {
 		faults += uint64(r.FaultsAt(l.now))
 		hosts++
 		switch {
-		case !l.holdsEarnings: // see SecondRevision
+		case !l.follows(RevisionHolds):
 		case h.retired:
 			heir.inherit(r, l.now)
 		case r.recentlyQuarantined(l.now) && heir.Quarantine == NotQuarantined:
@@ -87,7 +87,7 @@ func (l *Ledger) inheritFaults(id HostID, supplier SupplierID) {
 // It spares those with an open lease, which have shown that they work.
 func (l *Ledger) bequeathFaults(id HostID) {
 	old, _ := l.HostRecord(id)
-	if !l.holdsEarnings || old.LastFault == "" {
+	if !l.follows(RevisionHolds) || old.LastFault == "" {
 		return
 	}
 	supplier := l.hosts.get(int(id)).supplier

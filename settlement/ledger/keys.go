@@ -67,7 +67,7 @@ func (l *Ledger) applyKeyed(env *Envelope) Result {
 		addKey(l, &l.brief[0], &row, key.stored, res.Msg)
 		return res
 	}
-	if res.Code == CodeOK || !l.revised && res.Code != CodeWaiting {
+	if res.Code == CodeOK || !l.follows(RevisionDebts) && res.Code != CodeWaiting {
 		l.remember(key.stored, &input, &res)
 	}
 	return res
@@ -121,7 +121,7 @@ func (t *keyTable) capture() keyTable {
 // refusals. Their rows stay, because leases refer to other rows by number.
 func keyNamed[T string | []byte](l *Ledger, t *keyTable, key T) (*keyRow, bool) {
 	i, ok := lookUp(l, &t.index, key, func(row int) []byte {
-		if k := t.rows.get(row); row > t.moved && (k.code == CodeOK || !l.revised) {
+		if k := t.rows.get(row); row > t.moved && (k.code == CodeOK || !l.follows(RevisionDebts)) {
 			return t.texts.from(k.texts)
 		}
 		return nil
@@ -220,7 +220,7 @@ func (l *Ledger) forgetRefusals(key string, _ *ForgetRefusals) Result {
 // there is nothing to forget.
 func (l *Ledger) RefusalsDue() (Time, bool) {
 	if l.turned == 0 {
-		return l.now, l.refusals >= refusalsFew && !l.revised
+		return l.now, l.refusals >= refusalsFew && !l.follows(RevisionDebts)
 	}
 	return later(l.turned, RefusalKeptMs), l.refused[0].rows.len()+l.refused[1].rows.len() > 0
 }

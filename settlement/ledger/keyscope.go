@@ -10,12 +10,12 @@ type scopedKey struct {
 }
 
 // scopedPrefix begins a stored key that has a scope. It isn't UTF-8, so no key from before
-// SecondRevision has it.
+// RevisionScopedKeys has it.
 const scopedPrefix = "\xfe"
 
-// scopeKey returns a key as the rules in force store it. Before SecondRevision all givers share one scope.
+// scopeKey returns a key as the rules in force store it. Before RevisionScopedKeys all givers share one scope.
 func (l *Ledger) scopeKey(giver, key string) scopedKey {
-	if !l.revisedTwice {
+	if !l.follows(RevisionScopedKeys) {
 		return scopedKey{giver: giver, given: key, stored: key}
 	}
 	const hashBytes = 24
@@ -49,13 +49,15 @@ func (l *Ledger) storedKeyOf(id OrderID, r *OrderRecord) string {
 	return l.scopeKey(r.By, r.Key).stored
 }
 
-func (l *Ledger) hasSharedKey(id OrderID) bool { return !l.revisedTwice || id <= l.orders.shared }
+func (l *Ledger) hasSharedKey(id OrderID) bool {
+	return !l.follows(RevisionScopedKeys) || id <= l.orders.shared
+}
 
-// earlierResult returns what came of a key, if its giver has used it. A key from before SecondRevision
+// earlierResult returns what came of a key, if its giver has used it. A key from before RevisionScopedKeys
 // still answers a repeat of its command. It refuses other values only to a person who may have given it.
 func (l *Ledger) earlierResult(key scopedKey, input *InputHash) (Result, bool) {
 	res, found := l.remembered(key.stored, key.given, input)
-	if found || !l.revisedTwice {
+	if found || !l.follows(RevisionScopedKeys) {
 		return res, found
 	}
 	// A server that didn't know the others' versions yet has sent the command without its giver.

@@ -96,9 +96,13 @@ type OpenLease struct {
 	Extra      ExtraLimits
 	Cards      []string // the model of each GPU as Nomad names it, if the host has prices by model
 	Cap        NUSD     // the most that an hour of the lease costs, whatever its usage; 0: no limit
+	StandbyCap NUSD     // the same for an hour on standby, beside Cap; 0: only Cap
 }
 
 func (c *OpenLease) Kind() CommandKind {
+	if c.StandbyCap != 0 {
+		return KindOpenStandbyCappedLease
+	}
 	if c.Cap != 0 {
 		return KindOpenCappedLease
 	}
@@ -115,7 +119,7 @@ func (c *OpenLease) Kind() CommandKind {
 }
 
 func (c *OpenLease) Fields(f *Fields) {
-	if c.Cap != 0 {
+	if c.Cap != 0 || c.StandbyCap != 0 {
 		c.cappedFields(f)
 		return
 	}
@@ -262,6 +266,9 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if h.retired {
 		return refuse(CodeClosed, "host %q is retired", c.Host)
 	}
+	if res := l.checkNotSuspended(h.supplier); res.Code != CodeOK {
+		return res
+	}
 	if !h.hasOffer {
 		return refuse(CodeNoOffer, "host %q has no offer", c.Host)
 	}
@@ -287,10 +294,13 @@ func (l *Ledger) openLease(c *OpenLease) Result {
 	if res, ok := c.checkCap(offer); !ok {
 		return res
 	}
+	if res := l.checkStandbyCap(c, offer, h.standbyPercent); res.Code != CodeOK {
+		return res
+	}
 	if res, ok := l.staked(h.supplier, value); !ok {
 		return res
 	}
-	extra := newExtra(h.extraOffer, c.Extra, c.Cap)
+	extra := newExtra(h.extraOffer, c.Extra, LeaseCap{Hourly: c.Cap, StandbyHourly: c.StandbyCap})
 	slice = plus(slice, extra.holdFor(l.policy.SliceMs))
 	row := LeaseRow{Host: hostID, Customer: cust, Opened: l.now, Prices: offer, Resources: c.Resources,
 		FeePPM: l.policy.FeePPM, Slice: slice, Budget: c.Budget, PayIn: l.customers.get(int(cust)).payIn}
@@ -338,6 +348,9 @@ func (c *OpenLease) validate() (Result, bool) {
 		ck.failf("budget must be 0 (none) or above, got %d", c.Budget)
 	}
 	ck.within("cap", uint64(c.Cap), 0, math.MaxInt64)
+	if c.StandbyCap < 0 || c.StandbyCap > 0 && (c.Cap == 0 || c.Slots == 0) {
+		ck.failf("standby_cap must be 0, or above for a pool's member with a cap, got %d", c.StandbyCap)
+	}
 	ck.within("slots", uint64(c.Slots), 0, PoolSlotsMax)
 	ck.devices(c.Devices, c.Resources.GPUs)
 	if n := len(c.Cards); n > 0 && n != int(c.Resources.GPUs) {
@@ -489,6 +502,7 @@ func (l *Ledger) end(id LeaseID, le *LeaseRow, reason CloseReason) {
 	}
 	l.ownMaps()
 	delete(l.takenFrom, id)
+	l.deadlines.remove(uint32(id))
 	le.Reason = reason
 	l.leaseTerms.edit(int(id)).closed = l.now
 	l.lists.closeLease(id, le.Job)

@@ -16,6 +16,8 @@ const (
 	RejectedReportsMax = 2
 	// wrongResultsFaults is the weight that a final fine for wrong results adds to its host's faults.
 	wrongResultsFaults = 5 * WholeFault
+	// convictionMs is for how long after such a fine all hosts of its supplier rank last.
+	convictionMs = 90 * dayMs
 )
 
 // Report is what a fine for wrong results has beyond other fines.
@@ -220,12 +222,19 @@ func (l *Ledger) planReport(f *Fine, now Time) (FinePlan, Result) {
 // evadingWithdrawal returns an open withdrawal that a report's hold blocks. Its money has left the supplier's
 // balance, so the fine would take nothing of it, and end the hold.
 func (l *Ledger) evadingWithdrawal(f *Fine) (WithdrawalID, bool) {
-	if !f.Report.Holds || l.blockedByHolds(l.now, f.Plan.Supplier) == "" {
+	if !f.Report.Holds {
 		return 0, false
 	}
-	for _, id := range l.withdrawalsOf[l.suppliers.get(int(f.Plan.Supplier)).joule] {
-		if w, _ := l.Withdrawal(id); w.State == WithdrawalOpen {
-			return id, true
+	var blocked []AccountID
+	s := l.suppliers.get(int(f.Plan.Supplier))
+	if l.blockedByHolds(l.now, f.Plan.Supplier) != "" {
+		blocked = []AccountID{s.joule, s.usd}
+	} else if l.blockedSale(l.now, f.Plan.Supplier) != "" {
+		blocked = []AccountID{s.usd}
+	}
+	for _, account := range blocked {
+		if open := l.openWithdrawalsOf(account); len(open) > 0 {
+			return open[0].ID, true
 		}
 	}
 	return 0, false
@@ -247,8 +256,10 @@ func (l *Ledger) reportHolds(now Time, id SupplierID) []EarningsHold {
 		if !f.Report.Holds || f.State != FineProposedState || now >= f.Ends {
 			continue
 		}
-		holds = append(holds, EarningsHold{Customer: f.Plan.Customer, Supplier: id, Reason: HoldReport, Until: f.Ends,
-			Charged: l.leases.get(int(f.Case.Lease)).Charged, Amount: NJ(addSat(int64(l.earningsOf(f.Case.Lease)), l.leastPenalty()))})
+		hold := l.earnedBy(f.Case.Lease)
+		hold.Customer, hold.Supplier, hold.Reason, hold.Until = f.Plan.Customer, id, HoldReport, f.Ends
+		hold.Amount = NJ(addSat(int64(hold.Amount), l.leastPenalty()))
+		holds = append(holds, hold)
 	}
 	return holds
 }
@@ -259,6 +270,31 @@ func (l *Ledger) lowerRank(f *Fine) {
 	r.Faults = uint32(min(uint64(r.FaultsAt(l.now))+wrongResultsFaults, math.MaxUint32))
 	r.FaultAt, r.LastFault, r.WasOutage = l.now, "it was fined for wrong results", false
 	l.hostRecords.put(r)
+}
+
+// reportedLease returns the lease whose earnings a fine takes, or nil if the fine didn't begin with a report.
+func (l *Ledger) reportedLease(f *Fine) *LeaseRow {
+	if !f.IsReport() {
+		return nil
+	}
+	le, _ := l.leaseRow(f.Case.Lease)
+	return le
+}
+
+// noteConviction remembers a supplier's latest final fine for wrong results.
+func (l *Ledger) noteConviction(f *Fine) {
+	if f.State == FineFinal && f.IsReport() {
+		s := l.suppliers.edit(int(f.Plan.Supplier))
+		s.convicted = max(s.convicted, f.Ends)
+	}
+}
+
+// ConvictedUntil returns until when a supplier's hosts rank last for wrong results (rule F7), or 0.
+func (l *Ledger) ConvictedUntil(id SupplierID) Time {
+	if !l.suppliers.has(int(id)) || l.suppliers.get(int(id)).convicted == 0 {
+		return 0
+	}
+	return later(l.suppliers.get(int(id)).convicted, convictionMs)
 }
 
 // validReport reports whether a snapshot's fine has the Report that its reason asks for.

@@ -14,12 +14,12 @@ type Ledger struct {
 	forked     bool // see Fork
 	sharesMaps bool // see ownMaps
 
-	revised      bool // see ReviseRules
-	revisedTwice bool // see SecondRevision
-	amended      bool // see SecondRevision
-
-	holdsEarnings bool // see SecondRevision
+	revision      Revision
 	earningsHolds earningsHolds
+
+	dollarPayouts  bool // new earnings add to their supplier's claim
+	claimedDollars NUSD // of all suppliers
+	sales          sparse[Sale]
 
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason
@@ -58,6 +58,7 @@ type Ledger struct {
 	lists      leaseLists
 	running    runningLeases
 	incidents  incidents
+	deadlines  sparse[LeaseDeadline]
 
 	extras    wide[ExtraLease]
 	extraRows map[LeaseID]uint32 // rows of extras; never ranged over
@@ -153,6 +154,11 @@ type supplier struct {
 	stake     AccountID // 0: not opened yet
 	unbonding AccountID // 0: not opened yet
 	hosts     uint32
+
+	claim     DollarClaim
+	convicted Time      // when its last fine for wrong results became final; 0: never
+	usd       AccountID // 0: not opened yet
+	suspended bool
 }
 
 type host struct {

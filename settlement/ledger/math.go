@@ -161,3 +161,13 @@ func worth(nj int64, rate NUSD) NUSD {
 func feeOf(total NJ, ppm uint32) NJ {
 	return NJ(u128{}.addMul(uint64(total), uint64(ppm)).divSat(1_000_000))
 }
+
+// scale returns v × part / whole, rounded down. None is negative, and whole is above 0.
+func scale[V, P ~int64](v V, part, whole P) V {
+	return V(u128{}.addMul(uint64(v), uint64(part)).divSat(uint64(whole)))
+}
+
+// scaleUp is scale, rounded up.
+func scaleUp[V, P ~int64](v V, part, whole P) V {
+	return V(u128{}.addMul(uint64(v), uint64(part)).add(uint64(whole) - 1).divSat(uint64(whole)))
+}

@@ -75,10 +75,10 @@ type commands = []ledger.Command
 // topics returns the sources of a run's commands. Each run favours a few, so that it gets deep into them.
 func (w *twins) topics() []func() commands {
 	all := []func() commands{w.parties, w.offers, w.rates, w.payments, w.withdrawals, w.corrections, w.stakes, w.fines,
-		w.chargebacks, w.pools, w.people, w.customers, w.notices}
+		w.chargebacks, w.sales, w.pools, w.people, w.customers, w.notices}
 	topics := append([]func() commands{w.leases, w.leases, w.leases, w.leases, w.chores, w.chores}, all...)
 	for range 2 {
-		favourite := choose(w, append(all, w.fines, w.fines, w.pools, w.chargebacks)...)
+		favourite := choose(w, append(all, w.fines, w.fines, w.pools, w.chargebacks, w.sales)...)
 		topics = append(topics, favourite, favourite, favourite)
 	}
 	return topics
@@ -131,6 +131,9 @@ func (w *twins) leases() commands {
 		c.Host, c.Namespace, c.Job = w.party(), w.party(), choose(w, "j", "capped", "pool", "pool", "j/"+w.unique())
 		c.Budget, c.Slots = map[string]ledger.NUSD{"capped": usd / 5}[c.Job], map[string]uint16{"pool": choose[uint16](w, 1, 2)}[c.Job]
 		c.Cap = choose[ledger.NUSD](w, 0, 0, 0, 100_000, usd+100_000, 4*usd)
+		if c.Cap != 0 && c.Slots != 0 {
+			c.StandbyCap = choose[ledger.NUSD](w, 0, 50_000, usd/3, 5*usd)
+		}
 		switch n := w.IntN(10); {
 		case n < dimension.Extras:
 			c.Extra[n].MaxPerMs = 1000
@@ -139,6 +142,7 @@ func (w *twins) leases() commands {
 		}
 	})
 	return commands{open, open, open, w.usage(), w.usage(), w.usage(), &ledger.TopUpLease{Lease: w.lease(), Slices: 3},
+		w.seldom(3, &ledger.SetLeaseDeadline{Lease: w.lease(), Ms: choose[uint64](w, 0, 1000, 60_000)}, w.usage()),
 		&ledger.CloseLease{Lease: choose(w, w.lease(), w.oldestOpen()), Reason: choose(w, ledger.CloseOperator, ledger.CloseHostLost)}}
 }
 
@@ -227,6 +231,25 @@ func (w *twins) withdrawals() commands {
 		w.perhapsOnce(&ledger.ConfirmWithdrawal{Withdrawal: id, Ref: w.reference()}),
 		&ledger.ConfirmBatch{Withdrawals: []ledger.WithdrawalID{id, id + 1}[:1+w.IntN(2)], Ref: w.reference()},
 		choose[ledger.Command](w, &ledger.FailWithdrawal{Withdrawal: id, Why: "w"}, &ledger.CancelWithdrawal{Withdrawal: id})}
+}
+
+// sales has suppliers take their earnings in USD, while the operator tries to empty the treasury.
+func (w *twins) sales() commands {
+	name := w.party()
+	supplier, _ := w.l.Supplier(name)
+	payable := int64(w.l.PayableDollars(w.now, supplier.ID))
+	sale := &ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: name, Currency: ledger.USD, Amount: choose(w, payable, payable/3, payable+1), To: choose(w, "", "bank", "bank")}
+	treasury, _ := w.l.AccountByName("treasury", ledger.USD)
+	profit := choose(w, treasury.Balance, treasury.Balance-int64(w.l.ClaimedDollars()))
+	id := latest(w, w.l.WithdrawalCount())
+	return commands{&ledger.SetDollarPayouts{On: w.IntN(8) > 0}, sale, sale,
+		w.perhapsOnce(&ledger.Withdraw{Party: ledger.PartySupplier, Name: name, Currency: ledger.USD, Amount: sale.Amount, Ref: w.reference()}),
+		&ledger.ConfirmWithdrawal{Withdrawal: id, Ref: w.unique()}, &ledger.FailWithdrawal{Withdrawal: id, Why: "w"},
+		&ledger.SetRate{NUSDPerJoule: choose[ledger.NUSD](w, 5_000_000, 50_000_000, 500_000_000)},
+		&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.USD, Amount: profit, Ref: w.unique()},
+		choose[ledger.Command](w, &ledger.SetPayoutAddress{Party: ledger.PartySupplier, Name: name, Currency: ledger.USD, To: "bank"},
+			&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: name, Currency: ledger.JOULE, Amount: int64(w.l.Payable(w.now, supplier.ID)) / 2, To: "chain"}),
+		w.seldom(4, &ledger.SuspendSupplier{Supplier: name, Why: "w"}, &ledger.ResumeSupplier{Supplier: name})}
 }
 
 func (w *twins) corrections() commands {

@@ -56,10 +56,15 @@ const (
 	correctedLater = "a correction of a recalled lease"
 	forgotRates    = "forgotten rates"
 	approvedOrder  = "an order that waited and was carried out"
+	soldEarnings   = "a payout in USD to a supplier"
+	returnedSale   = "a failed payout in USD to a supplier"
+	heldDollars    = "a claim that is held"
+	cappedStandby  = "usage on standby with a cap for that"
+	pastDeadline   = "usage after a lease's deadline"
 )
 
 func (c coverage) missing() []string {
-	want := []string{amendedApart, correctedLater, forgotRates, approvedOrder}
+	want := []string{amendedApart, correctedLater, forgotRates, approvedOrder, soldEarnings, returnedSale, heldDollars, cappedStandby, pastDeadline}
 	for _, cmd := range ledgertest.Commands() {
 		want = append(want, accepted(cmd.Kind()))
 	}
@@ -83,6 +88,7 @@ type twins struct {
 	log         []*wire.CommandBatch
 	balances    map[ledger.AccountID]int64 // by the transfers
 	deposits    []ledger.Entry
+	dollars     map[ledger.SupplierID]int64 // what its leases have brought the treasury, less what it has sold
 	serial      int
 
 	revision  int
@@ -93,16 +99,19 @@ type twins struct {
 
 func newTwins(t *testing.T, seed uint64, seen coverage) *twins {
 	return &twins{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, seen: seen, l: ledger.New(), restored: ledger.New(),
-		now: 1_000_000, balances: map[ledger.AccountID]int64{}}
+		now: 1_000_000, balances: map[ledger.AccountID]int64{}, dollars: map[ledger.SupplierID]int64{}}
 }
 
 func (w *twins) run() {
 	const steps = 500
 	// Half of the runs have the current rules throughout, as a new cluster does.
-	revisedAt := []int{w.IntN(steps / 2), w.IntN(steps / 2), w.IntN(steps / 2), w.IntN(steps / 2)}
+	var revisedAt []int
+	for range revisions {
+		revisedAt = append(revisedAt, w.IntN(steps/2))
+	}
 	slices.Sort(revisedAt)
 	if w.IntN(2) == 0 {
-		revisedAt = []int{-1, -1, -1, 0}
+		revisedAt = append(slices.Repeat([]int{-1}, len(revisions)-1), 0)
 	}
 	// Some rules only meet within seconds, and others only after weeks.
 	pauses := choose(w, []ledger.Time{0, 0, 1, 1000, 30_000}, []ledger.Time{0, 0, 0, 1, 1000, 1000, 30_000, 30_000, 3_600_000, oneDay, 4 * oneDay})
@@ -132,6 +141,9 @@ func (w *twins) run() {
 func (w *twins) revise(n int) {
 	w.apply(ledger.Envelope{Command: revisions[n]})
 	w.revision = n + 1
+	if w.l.Revision() == ledger.RevisionDollars && w.IntN(4) > 0 {
+		w.apply(w.envelope(&ledger.SetDollarPayouts{On: true}))
+	}
 	if w.l.Amended() && w.apart {
 		w.seen[amendedApart]++
 	}
@@ -190,6 +202,7 @@ func (w *twins) apply(envelopes ...ledger.Envelope) {
 		// This is the case that the amendment is for: see TestF5_OldJournalsKeepTheirOrder.
 		w.restored, w.apart = w.replayed(), false
 	}
+	payable := w.payable()
 	batch := &wire.CommandBatch{Time: w.now, Envelopes: envelopes}
 	block, again := blockOf(w.t, w.l, batch), blockOf(w.t, w.restored, batch)
 	w.log = append(w.log, batch)
@@ -208,32 +221,10 @@ func (w *twins) apply(envelopes ...ledger.Envelope) {
 		w.count(cmd, block)
 	}
 	w.checkHolds(block.Entries)
-}
-
-// checkHolds checks that no withdrawal was requested of earnings that are held (rule M18).
-func (w *twins) checkHolds(entries []ledger.Entry) {
-	for id := ledger.SupplierID(1); id <= w.l.SupplierCount(); id++ {
-		var held, reported ledger.NJ
-		for _, h := range w.l.EarningsHolds(w.now, id) {
-			held += h.Amount
-			if h.Reason == ledger.HoldReport {
-				reported += h.Amount
-			}
-			w.seen[heldFor(h.Reason)]++
-		}
-		if held > reported && !w.l.HoldsEarnings() {
-			w.t.Fatalf("command %d: earnings are held before the rule is in force", len(w.log))
-		}
-		supplier, _ := w.l.SupplierByID(id)
-		account, _ := w.l.AccountByName("supplier/"+supplier.Name, ledger.JOULE)
-		stake, _ := w.l.Stake(id)
-		left := ledger.NJ(account.Balance) + stake.Bonded + stake.Unbonding
-		for _, e := range entries {
-			if request, ok := e.Fact.(*ledger.WithdrawalRequested); ok && request.Account == account.ID && left < held {
-				w.t.Fatalf("command %d: a withdrawal leaves %s with %d nJ, and %d are held", len(w.log), supplier.Name, left, held)
-			}
-		}
-	}
+	w.checkWriteOff(cmd, payable)
+	w.checkDuePayouts()
+	w.checkDollars(block.Entries)
+	w.checkLeaseLimits(block.Entries)
 }
 
 // blockOf applies a batch as a server does: from its bytes.

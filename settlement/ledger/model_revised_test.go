@@ -11,7 +11,8 @@ import (
 // This file has what the revisions of the rules add to the model.
 
 // revisions are in the order in which they were released.
-var revisions = []ledger.Command{&ledger.ReviseRules{}, &ledger.SecondRevision{Unamended: true}, &ledger.SecondRevision{WithoutHolds: true}, &ledger.SecondRevision{}}
+var revisions = []ledger.Command{&ledger.ReviseRules{}, &ledger.SecondRevision{Unamended: true}, &ledger.SecondRevision{WithoutHolds: true},
+	ledger.RevisionHolds.Command(), ledger.RevisionDollars.Command()}
 
 // revise applies any revision: it may repeat an older one, or skip some.
 func (d *driver) revise() {
@@ -122,10 +123,24 @@ func (m *model) collectDebts() {
 	}
 }
 
+// lost is the part of a debt that can be written off (rule M9).
+func (m *model) lost(customer string) *big.Int {
+	if m.revision < int(ledger.RevisionDollars) {
+		return m.debt(customer)
+	}
+	lost := sub(m.debt(customer), m.get("hold/"+customer, ledger.USD))
+	for _, w := range m.withdrawals {
+		if w.from == "customer/"+customer && w.cur == ledger.USD && w.state == ledger.WithdrawalOpen {
+			lost = sub(lost, w.amount)
+		}
+	}
+	return lost
+}
+
 func (d *driver) writeOff() {
 	c := &ledger.WriteOff{Customer: d.customer(), Amount: rapid.SampledFrom([]ledger.NUSD{0, 1, 3_333_333}).Draw(d.t, "amount"), Operator: d.operator(), Why: "w"}
 	debt, v := d.m.debt(c.Customer), bi(int64(c.Amount))
-	if debt.Sign() == 0 || v.Cmp(debt) > 0 {
+	if debt.Sign() == 0 || v.Cmp(debt) > 0 || pick(c.Amount == 0, debt, v).Cmp(d.m.lost(c.Customer)) > 0 {
 		d.check(c, ledger.CodeInsufficient)
 		return
 	}

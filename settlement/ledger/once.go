@@ -116,7 +116,7 @@ func (l *Ledger) bookOnce(c *BookOnce) Result {
 	res := typeOf(c.Command).keyed(l, c.Command)
 	if res.Code == CodeOK && ref != "" {
 		row := keyRow{id: first}
-		if w, ok := c.Command.(*Withdraw); ok {
+		if w, ok := c.Command.(*Withdraw); ok && !l.isSale(w.Party, w.Currency) {
 			l.addPayout(w, &row)
 		}
 		addKey(l, &l.keys, &row, key, "")

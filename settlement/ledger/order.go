@@ -117,7 +117,7 @@ type orders struct {
 	byFine  map[FineID]OrderID
 	waiting []OrderID // may include some that have ended
 
-	shared          OrderID           // how many were given before SecondRevision
+	shared          OrderID           // how many were given before RevisionScopedKeys
 	sharedKeyGivers map[string]string // who gave those, by their keys
 }
 
@@ -230,7 +230,7 @@ func (l *Ledger) WaitingOrders(now Time) []OrderID {
 	})
 }
 
-// KeyUsed reports whether a command without a giver, or any from before SecondRevision, was carried
+// KeyUsed reports whether a command without a giver, or any from before RevisionScopedKeys, was carried
 // out or queued under an idempotency key. For an order, use Answered.
 func (l *Ledger) KeyUsed(key string) bool {
 	stored := l.scopeKey("", key).stored

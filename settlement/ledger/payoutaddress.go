@@ -68,25 +68,43 @@ func (l *Ledger) setPayoutAddress(c *SetPayoutAddress) Result {
 	}
 	a.To, a.AutoFrom = c.To, c.AutoFrom
 	var ck check
-	l.checkPayoutAddress(&ck, a)
-	res, ok := ck.result()
-	if ok {
-		l.addresses.put(a)
+	isSale := l.isSale(c.Party, c.Currency)
+	if isSale && c.AutoFrom != 0 {
+		ck.failf("auto_from must be 0 for payouts in USD, which aren't automatic, got %d", c.AutoFrom)
 	}
-	return res
+	l.checkPayoutAddress(&ck, a)
+	if res, ok := ck.result(); !ok {
+		return res
+	}
+	if isSale {
+		id, _ := supplierNamed(l, c.Name)
+		a.Account = l.dollarAccount(id)
+	}
+	l.addresses.put(a)
+	return Result{}
 }
 
-// PayoutAddress returns a party's remembered address; To is "" if it has none.
+// PayoutAddress returns a party's remembered address; To is "" if it has none. Account is 0 for
+// a supplier's USD account that isn't opened yet.
 func (l *Ledger) PayoutAddress(party Party, name string, cur Currency) (PayoutAddress, Result) {
-	var ck check
-	ck.party(party, name, cur)
-	if res, ok := ck.result(); !ok {
-		return PayoutAddress{}, res
-	}
-	account, res := l.payer(party, name, cur, 0)
+	account, res := l.payoutAccount(party, name, cur)
 	a, _ := l.addresses.get(uint32(account))
 	a.Account = account
 	return a, res
+}
+
+func (l *Ledger) payoutAccount(party Party, name string, cur Currency) (AccountID, Result) {
+	var ck check
+	if l.isSale(party, cur) {
+		id, res := l.checkedSupplier(&ck, name)
+		s, _ := rowOf(&l.suppliers, id)
+		return s.usd, res
+	}
+	ck.party(party, name, cur)
+	if res, ok := ck.result(); !ok {
+		return 0, res
+	}
+	return l.payer(party, name, cur, 0)
 }
 
 // PayoutAddresses yields the remembered addresses in a currency, of the accounts above after.
@@ -116,28 +134,22 @@ func (l *Ledger) supplierOf(id AccountID) SupplierID {
 	return SupplierID(l.accounts.get(int(id)).party)
 }
 
-// payoutDue reports whether an automatic payout is due, if so much of each supplier's earnings is held.
-func (l *Ledger) payoutDue(a PayoutAddress, held func(SupplierID) NJ) bool {
-	if l.payoutsHeld || a.AutoFrom == 0 || a.Open != 0 {
+// payoutDue reports whether an automatic payout is due.
+func (l *Ledger) payoutDue(a PayoutAddress) bool {
+	if l.payoutsHeld || a.AutoFrom == 0 || a.Open != 0 || l.balance(a.Account) < a.AutoFrom {
 		return false
 	}
-	id := l.supplierOf(a.Account)
-	return int64(l.payableBeside(id, held(id))) >= a.AutoFrom
+	return int64(l.Payable(l.now, l.supplierOf(a.Account))) >= a.AutoFrom
 }
 
 // DuePayouts returns the addresses for which RequestDuePayout would succeed.
 func (l *Ledger) DuePayouts() []PayoutAddress {
-	sums := map[SupplierID]int64{} // never ranged over
-	for _, h := range l.allHolds(l.now) {
-		sums[h.Supplier] = addSat(sums[h.Supplier], int64(h.Amount))
-	}
-	held := func(id SupplierID) NJ { return NJ(sums[id]) }
-	return slices.DeleteFunc(slices.Clone(l.addresses), func(a PayoutAddress) bool { return !l.payoutDue(a, held) })
+	return slices.DeleteFunc(slices.Clone(l.addresses), func(a PayoutAddress) bool { return !l.payoutDue(a) })
 }
 
 func (l *Ledger) requestDuePayout(c *RequestDuePayout) Result {
 	a, _ := l.addresses.get(uint32(c.Account))
-	if !l.payoutDue(a, func(id SupplierID) NJ { return l.heldEarnings(l.now, id) }) {
+	if !l.payoutDue(a) {
 		return refuse(CodeNotFound, "no payout of account %d is due", c.Account)
 	}
 	party, name := l.Owner(a.Account)

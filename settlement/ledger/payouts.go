@@ -34,7 +34,7 @@ func (l *Ledger) addPayout(w *Withdraw, reference *keyRow) {
 	account, _ := l.payer(w.Party, w.Name, w.Currency, 0)
 	_, p := l.payouts.add()
 	*p = Payout{Entry: reference.id, Account: account}
-	if l.revised {
+	if l.follows(RevisionDebts) {
 		binary.LittleEndian.PutUint32(reference.input[:], uint32(account))
 	}
 	if l.Forgets() {

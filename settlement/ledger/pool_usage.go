@@ -59,9 +59,9 @@ func (l *Ledger) accepted(le *LeaseRow, id TenureID) {
 // boundMember is bound for a member: it is paid for no more active time than it
 // held its slot (rules U6, S2). Totals don't say when: where it stood still for a while,
 // as much of what it ran after it had lost the slot is paid, never more than its tenure.
-func (l *Ledger) boundMember(le *LeaseRow) {
+func (l *Ledger) boundMember(le *LeaseRow, billableUntil Time) {
 	m := l.members.get(int(le.Member))
-	witnessed := le.witnessed(l.now)
+	witnessed := le.witnessed(billableUntil)
 	if m.Reported != 0 {
 		t := l.tenures.get(int(m.Reported))
 		until := l.now

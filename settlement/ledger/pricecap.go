@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 
@@ -19,6 +20,8 @@ const BoundCap Bound = 1 << 7
 type LeaseCap struct {
 	Hourly          NUSD        // 0: the lease has no cap
 	Billed, Standby ExtraTotals // what the cap has allowed of the extra dimensions
+
+	StandbyHourly NUSD // 0: only Hourly limits standby time. Not in Fields: snapshots have it from RevisionDollars on
 }
 
 // Fields implements Lister.
@@ -45,8 +48,15 @@ func (c *LeaseCapped) Fields(f *Fields) {
 
 func (c *LeaseCapped) lease() LeaseID { return c.Lease }
 
-// cappedFields lists the command without its cap, and then the cap.
+// StandbyCapped follows the LeaseCapped of a lease that also has a cap for standby time.
+type StandbyCapped struct{ LeaseCapped }
+
+// Kind implements Fact.
+func (*StandbyCapped) Kind() EntryKind { return EntryStandbyCapped }
+
+// cappedFields lists the command without its caps, and then the caps.
 func (c *OpenLease) cappedFields(f *Fields) {
+	kind := c.Kind() // before the fields that decide it are read
 	plain := c.withoutCap()
 	nested(f, &plain, KindOpenCappedLease)
 	if f.In != nil {
@@ -54,13 +64,16 @@ func (c *OpenLease) cappedFields(f *Fields) {
 	}
 	at := f.offset()
 	Num(f, "cap", &c.Cap)
-	if c.Cap == 0 {
+	if kind == KindOpenStandbyCappedLease {
+		Num(f, "standby_cap", &c.StandbyCap)
+	}
+	if c.Kind() != kind {
 		f.fail("cap", at, "must not be 0")
 	}
 }
 
 func (c OpenLease) withoutCap() *OpenLease {
-	c.Cap = 0
+	c.Cap, c.StandbyCap = 0, 0
 	return &c
 }
 
@@ -75,6 +88,26 @@ func Allowance(hourlyCap NUSD, r Resources, p Prices) NUSD {
 	return hourlyCap - fixed
 }
 
+// StandbyAllowance is Allowance for time on standby, which costs percent of the prices. It counts usage
+// at the full prices too. standbyCap may be 0.
+func StandbyAllowance(hourlyCap, standbyCap NUSD, percent uint8, r Resources, p Prices) NUSD {
+	if standbyCap != 0 && percent != 0 {
+		hourlyCap = min(hourlyCap, scale(standbyCap, 100, int64(percent)))
+	}
+	return Allowance(hourlyCap, r, p)
+}
+
+// checkStandbyCap refuses a lease whose fixed prices on standby are above its cap for that.
+func (l *Ledger) checkStandbyCap(c *OpenLease, offer Prices, percent uint8) Result {
+	if c.StandbyCap == 0 {
+		return Result{}
+	}
+	if StandbyAllowance(c.Cap, c.StandbyCap, percent, c.Resources, offer) < 0 {
+		return refuse(CodeTooDear, "host %q asks more for this task's time, memory and GPUs on standby than its cap of %s an hour", c.Host, money(int64(c.StandbyCap), USD))
+	}
+	return l.checkFollows(RevisionDollars)
+}
+
 // checkCap refuses a lease whose fixed prices are above its cap.
 func (c *OpenLease) checkCap(offer Prices) (Result, bool) {
 	if c.Cap == 0 || Allowance(c.Cap, c.Resources, offer) >= 0 {
@@ -86,10 +119,9 @@ func (c *OpenLease) checkCap(offer Prices) (Result, bool) {
 // applyCap cuts a lease's bounded usage to its allowance. billed and standby are its totals
 // before the record. Active and standby time each have their own allowance.
 func (x *ExtraLease) applyCap(le *LeaseRow, billed, standby Totals) {
-	allowance := Allowance(x.Cap.Hourly, le.Resources, le.Prices)
 	prices := le.Prices.With(x.Prices)
 	bounded := x.boundedUsage(le)
-	limit := func(totals *Totals, extras *ExtraTotals, before Totals, claimed ExtraTotals) {
+	limit := func(allowance NUSD, totals *Totals, extras *ExtraTotals, before Totals, claimed ExtraTotals) {
 		wanted := totals.With(claimed)
 		budget := u128{}.addMul(uint64(allowance), totals.WallMs).divSat(hourMs)
 		allowed := fitBudget(before.With(*extras), wanted, prices, budget)
@@ -101,8 +133,12 @@ func (x *ExtraLease) applyCap(le *LeaseRow, billed, standby Totals) {
 		totals.CPUMs = allowed[dimension.CPU]
 		copy(extras[:], allowed[dimension.Core:])
 	}
-	limit(&le.Billed, &x.Cap.Billed, billed, bounded.Billed)
-	limit(&le.Standby, &x.Cap.Standby, standby, bounded.Standby)
+	limit(Allowance(x.Cap.Hourly, le.Resources, le.Prices), &le.Billed, &x.Cap.Billed, billed, bounded.Billed)
+	limit(x.Cap.standbyAllowance(le), &le.Standby, &x.Cap.Standby, standby, bounded.Standby)
+}
+
+func (c *LeaseCap) standbyAllowance(le *LeaseRow) NUSD {
+	return StandbyAllowance(c.Hourly, c.StandbyHourly, le.StandbyPercent, le.Resources, le.Prices)
 }
 
 // measuredDimensions are paid from a cap's allowance, in this order. CPU time comes last, since the
@@ -143,7 +179,8 @@ func (x *ExtraLease) verifyCap(le *LeaseRow) error {
 	if x == nil || x.Cap.Hourly == 0 {
 		return nil
 	}
-	most := NUSD(u128{}.addMul(uint64(x.Cap.Hourly), le.Billed.WallMs+le.Standby.WallMs).divSat(hourMs))
+	standbyCap := min(x.Cap.Hourly, cmp.Or(x.Cap.StandbyHourly, x.Cap.Hourly))
+	most := NUSD(u128{}.addMul(uint64(x.Cap.Hourly), le.Billed.WallMs).addMul(uint64(standbyCap), le.Standby.WallMs).divSat(hourMs))
 	if cost := x.cost(le); cost > most {
 		return fmt.Errorf("costs %d, but its cap of %d an hour allows %d", cost, x.Cap.Hourly, most)
 	}
@@ -155,5 +192,5 @@ func (l *Ledger) validCap(c LeaseCap, le *LeaseRow) bool {
 	if c == (LeaseCap{}) {
 		return true
 	}
-	return l.hasCaps && c.Hourly > 0 && Allowance(c.Hourly, le.Resources, le.Prices) >= 0
+	return l.hasCaps && c.Hourly > 0 && c.StandbyHourly >= 0 && c.standbyAllowance(le) >= 0
 }

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
 )
@@ -11,15 +10,10 @@ import (
 // what every later step relies on is checked here, the money by Verify.
 func FromState(st *State) (*Ledger, error) {
 	l := empty()
-	l.now, l.entryCount, l.policy, l.revised = st.Now, st.EntryCount, st.Policy, st.Revised
-	l.revisedTwice, l.orders.shared = st.RevisedTwice, st.SharedKeyOrders
-	if st.RevisedTwice && !st.Revised || !st.RevisedTwice && st.SharedKeyOrders > 0 || uint64(st.SharedKeyOrders) > st.Orders.Count {
-		return nil, fmt.Errorf("restore ledger: revised is %v, revised_twice is %v after %d of %d orders", st.Revised, st.RevisedTwice, st.SharedKeyOrders, st.Orders.Count)
+	l.now, l.entryCount, l.policy, l.dollarPayouts = st.Now, st.EntryCount, st.Policy, st.DollarPayouts
+	if err := l.restoreRevision(st); err != nil {
+		return nil, err
 	}
-	if st.Amended && !st.RevisedTwice {
-		return nil, errors.New("restore ledger: amended without the second revision")
-	}
-	l.amended = st.Amended
 	if st.Now < 0 {
 		return nil, fmt.Errorf("restore ledger: now is %d", st.Now)
 	}
@@ -112,6 +106,12 @@ func FromState(st *State) (*Ledger, error) {
 		return nil, err
 	}
 	if err := l.locations.restore("location", st.Locations, l.hosts.len(), l.checkLocation); err != nil {
+		return nil, err
+	}
+	if err := l.sales.restore("sale", st.Sales, l.withdrawals.last(), l.checkSale); err != nil {
+		return nil, err
+	}
+	if err := l.deadlines.restore("deadline", st.Deadlines, l.leases.last(), l.checkDeadline); err != nil {
 		return nil, err
 	}
 	if err := l.restoreRestrictions(st.Restrictions); err != nil {
@@ -218,7 +218,11 @@ func (l *Ledger) restoreSupplier(_ int, s *SupplierState) error {
 	if s.Earned < 0 || s.Earned > 0 && l.earnedStake.SharePPM == 0 {
 		return fmt.Errorf("earned %d", s.Earned)
 	}
-	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned}, s.Name)
+	if s.Claim.Amount < 0 || s.Claim.Dollars < 0 || s.Claim.Dollars > math.MaxInt64-l.claimedDollars {
+		return fmt.Errorf("claim %+v", s.Claim)
+	}
+	l.claimedDollars += s.Claim.Dollars
+	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned, claim: s.Claim, usd: s.USD, suspended: s.Suspended}, s.Name)
 	return nil
 }
 

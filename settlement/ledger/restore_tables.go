@@ -164,6 +164,7 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 		return fmt.Errorf("restore fine %d: %s", id, ck.msg)
 	}
 	l.addFine(f)
+	l.noteConviction(f)
 	if f.issued() {
 		l.linkFine(f)
 	}

@@ -56,7 +56,7 @@ func (l *Ledger) restrictPayouts(c *RestrictPayouts) Result {
 	}
 	id, _ := customerNamed(l, c.Customer)
 	l.dropEndedHolds(id) // or a new dispute would bring them back
-	if c.Until == 0 && l.releaseEarnings(id, c.Ref) {
+	if l.releaseEarnings(id, c) {
 		res.ID = 1
 	}
 	l.restrictions = slices.DeleteFunc(l.restrictions, func(r RestrictPayouts) bool { return r.Until <= l.now })
@@ -151,7 +151,7 @@ func (l *Ledger) PayoutBlocked(now Time, w *Withdrawal) string {
 	}
 	a, _ := rowOf(&l.accounts, w.Account)
 	if a.kind == accountSupplier {
-		return l.blockedByHolds(now, SupplierID(a.party))
+		return l.blockedForSupplier(now, SupplierID(a.party), w.Currency)
 	}
 	if a.kind != accountCustomer {
 		return ""
@@ -160,6 +160,17 @@ func (l *Ledger) PayoutBlocked(now Time, w *Withdrawal) string {
 		return res.Msg
 	}
 	return l.checkNotDisputed(now, CustomerID(a.party)).Msg
+}
+
+func (l *Ledger) blockedForSupplier(now Time, id SupplierID, cur Currency) string {
+	if l.Suspended(id) {
+		return l.checkNotSuspended(id).Msg
+	}
+	why := l.blockedByHolds(now, id)
+	if why == "" && cur == USD {
+		return l.blockedSale(now, id)
+	}
+	return why
 }
 
 // DepositCorrected returns how much of the deposit in an entry was moved or taken back.

@@ -63,7 +63,7 @@ func (l *Ledger) reversePayment(c *ReversePayment) Result {
 		return res
 	}
 	var mustHave int64
-	if !l.revised { // there are no debts before ReviseRules
+	if !l.follows(RevisionDebts) { // there are no debts before ReviseRules
 		mustHave = int64(c.Amount)
 	}
 	from, res := l.payer(PartyCustomer, c.Customer, USD, mustHave)

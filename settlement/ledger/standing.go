@@ -3,7 +3,7 @@ package ledger
 import "fmt"
 
 // Refused says why a host gets no new lease, whatever the lease: it is retired,
-// quarantined, has no offer, or its supplier's stake doesn't cover another one (rule F1). "" for
+// quarantined, has no offer, or its supplier is suspended or lacks stake (rule F1). "" for
 // one that gets them. Amounts are left out, for they move with the rate, and hosts
 // hand this on to Nomad, which stores each change.
 func (l *Ledger) Refused(id HostID) string {
@@ -14,6 +14,8 @@ func (l *Ledger) Refused(id HostID) string {
 		return "it is not enrolled"
 	case h.retired:
 		return "it is retired"
+	case l.Suspended(h.supplier):
+		return "its supplier is suspended"
 	case !h.hasOffer:
 		return "it has no offer"
 	case record.Quarantine == Quarantined:

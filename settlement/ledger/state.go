@@ -16,7 +16,7 @@ type State struct {
 	EntryCount uint64
 	Policy     Policy
 	Rates      []Rate
-	Revised    bool // see ReviseRules
+	Revised    bool // see RevisionDebts
 
 	InForce       RateID
 	Paused        PauseReason
@@ -74,7 +74,7 @@ type State struct {
 	Invoices        Table[Invoice]
 	CustomerTerms   bool // some customer isn't active, or has had a credit line
 
-	RevisedTwice    bool    // see SecondRevision
+	RevisedTwice    bool    // see RevisionScopedKeys
 	SharedKeyOrders OrderID // how many orders were given before it
 	Restrictions    []RestrictPayouts
 	Reductions      bool // some credit note names the invoice that it reduces
@@ -84,11 +84,16 @@ type State struct {
 	HostRecords []HostRecord
 	EarnedStake EarnedStake
 
-	Amended       bool // see SecondRevision
-	HoldsEarnings bool // see SecondRevision
+	Amended       bool // see RevisionFineOrder
+	HoldsEarnings bool // see RevisionHolds
 	EarningsHolds []EarningsHold
 
 	Locations []Location
+
+	LaterRevision Revision // above RevisionHolds; 0: none
+	DollarPayouts bool
+	Sales         []Sale
+	Deadlines     []LeaseDeadline
 
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
@@ -145,6 +150,10 @@ type SupplierState struct {
 	Name                    []byte
 	Joule, Stake, Unbonding AccountID
 	Earned                  NJ // since the last BuildStakes
+
+	Claim     DollarClaim
+	USD       AccountID
+	Suspended bool
 }
 
 func (s *SupplierState) Fields(f *Fields) {
@@ -285,7 +294,7 @@ func (k *KeyState) Fields(f *Fields) {
 // State returns the ledger's state. Its tables read the ledger while they are
 // iterated, so it may not change until then.
 func (l *Ledger) State() *State {
-	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Revised: l.revised, Rates: append([]Rate(nil), l.rates...)}
+	st := &State{Now: l.now, EntryCount: l.entryCount, Policy: l.policy, Rates: append([]Rate(nil), l.rates...)}
 	l.stateOfTables(st)
 	l.stateOfForgetting(st)
 	l.stateOfExtras(st)
@@ -300,8 +309,10 @@ func (l *Ledger) State() *State {
 	st.HostRecords = append(st.HostRecords, l.hostRecords...)
 	st.Locations = append(st.Locations, l.locations...)
 	st.EarnedStake = l.earnedStake
-	st.RevisedTwice, st.SharedKeyOrders = l.revisedTwice, l.orders.shared
-	st.Amended, st.HoldsEarnings = l.amended, l.holdsEarnings
+	l.stateOfRevision(st)
+	st.DollarPayouts = l.dollarPayouts
+	st.Sales = append(st.Sales, l.sales...)
+	st.Deadlines = append(st.Deadlines, l.deadlines...)
 	st.EarningsHolds = append(st.EarningsHolds, l.earningsHolds...)
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
 	st.Reductions = l.hasReductions()
@@ -313,7 +324,8 @@ func (l *Ledger) State() *State {
 		*out = CustomerState{Name: l.texts.text(c.texts, 0), Namespace: l.texts.text(c.texts, 1), PayIn: c.payIn, First: c.first, Owed: c.owed, Credit: c.credit, Status: c.status}
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
-		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding, Earned: s.earned}
+		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding, Earned: s.earned,
+			Claim: s.claim, USD: s.usd, Suspended: s.suspended}
 	})
 	st.Hosts = tableOf(&l.hosts, func(_ int, h *host, out *HostState) {
 		*out = HostState{Name: l.texts.text(h.texts, 0), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey, Offer: h.offer, HasOffer: h.hasOffer, Retired: h.retired}

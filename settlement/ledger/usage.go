@@ -269,9 +269,9 @@ func (l *Ledger) accept(r *Record, le *LeaseRow) (charged NUSD) {
 	le.Claimed.take(&r.Active, r.Known)
 	le.ClaimedStandby.take(&r.Standby, r.Known)
 	if le.Member == 0 {
-		le.bound(l.now)
+		le.bound(l.billableUntil(id))
 	} else {
-		l.boundMember(le)
+		l.boundMember(le, l.billableUntil(id))
 	}
 	if le.Resources.GPUs > 0 && len(l.takenFrom) > 0 {
 		l.cutDevices(id, le)

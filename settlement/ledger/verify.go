@@ -71,6 +71,9 @@ func (l *Ledger) Verify() error {
 	if err := l.verifyTables(); err != nil {
 		return err
 	}
+	if err := l.verifyClaims(); err != nil {
+		return err
+	}
 	if err := l.verifyPools(); err != nil {
 		return err
 	}
@@ -164,7 +167,7 @@ func (l *Ledger) verifyLease(id LeaseID, le *LeaseRow) error {
 		return err
 	}
 	again := *le
-	again.bound(l.now)
+	again.bound(l.billableUntil(id))
 	for _, t := range []struct {
 		name              string
 		have, most, claim Totals
@@ -247,7 +250,7 @@ func (l *Ledger) verifyKeys() error {
 			if i <= t.moved {
 				continue
 			}
-			if l.revised && k.code != CodeOK { // no key finds it any more
+			if l.follows(RevisionDebts) && k.code != CodeOK { // no key finds it any more
 				refusals++
 				continue
 			}

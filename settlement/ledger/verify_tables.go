@@ -11,6 +11,9 @@ func (l *Ledger) verifyTables() error {
 			withdrawing[w.Currency] += w.Amount
 		}
 	}
+	for _, sale := range l.sales {
+		withdrawing[JOULE] += int64(sale.Amount)
+	}
 	for _, cur := range []Currency{USD, JOULE} {
 		if got := int64(l.balanceOr0(l.withdrawing[cur-1])); got != withdrawing[cur] {
 			return fmt.Errorf("verify withdrawals: %d %s under way, the account has %d", withdrawing[cur], unit(cur), got)
@@ -81,7 +84,7 @@ func (l *Ledger) verifyDue() error {
 			return fmt.Errorf("verify due: fine %d is not among them", f.ID)
 		}
 	}
-	if want := len(l.currentlyDue()); l.amended && len(l.due) != want {
+	if want := len(l.currentlyDue()); l.follows(RevisionFineOrder) && len(l.due) != want {
 		return fmt.Errorf("verify due: %d items for %d open unbondings and fines", len(l.due), want)
 	}
 	for i, o := range l.offences.all() {

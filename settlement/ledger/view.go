@@ -141,6 +141,8 @@ type Lease struct {
 	ExtraPrices ExtraPrices
 	ExtraUsage  ExtraUsage
 	Cap         NUSD // the most that an hour costs; 0: no limit, or the lease is forgotten
+	StandbyCap  NUSD // the same on standby; 0: only Cap
+	Deadline    Time // no later time is paid: see SetLeaseDeadline; 0: none
 
 	Hold            int64  // in PayIn
 	CostNUSD        NUSD   // ⌊exact cost⌋ of Billed; above ChargedNUSD where funds lacked
@@ -283,6 +285,7 @@ func (l *Ledger) Lease(id LeaseID) (Lease, bool) {
 		Opened: le.Opened, Closed: terms.closed, Reason: le.Reason, StopAsked: le.Stop,
 		LastSeq: le.LastSeq, LastHash: le.LastHash, Billed: le.Billed, Standby: le.Standby, Refused: le.refused(),
 		Bounds: le.Bounds, Known: le.Known, Quality: le.Quality, ExtraPrices: extra.Prices, ExtraUsage: extra.usage(le), Cap: extra.Cap.Hourly,
+		StandbyCap: extra.Cap.StandbyHourly, Deadline: l.deadlineOf(id),
 		Hold: le.Hold, CostNUSD: l.costOf(id, le), ChargedNUSD: le.Charged, UnconvertedNUSD: le.Unconverted,
 		Carry: le.Carry, PaidNJ: le.Paid, FeeNJ: le.Fee, LastRate: le.LastRate,
 	}, true

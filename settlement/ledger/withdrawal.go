@@ -185,6 +185,9 @@ func (l *Ledger) payer(party Party, name string, cur Currency, amount int64) (Ac
 }
 
 func (l *Ledger) withdraw(c *Withdraw) Result {
+	if l.isSale(c.Party, c.Currency) {
+		return l.recordDollars(c)
+	}
 	var ck check
 	ck.party(c.Party, c.Name, c.Currency)
 	ck.amount("amount", c.Amount)
@@ -196,7 +199,11 @@ func (l *Ledger) withdraw(c *Withdraw) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	if res := l.checkTreasuryPayout(from, c.Amount); res.Code != CodeOK {
+		return res
+	}
 	l.transfer(&Transfer{Debit: from, Credit: external(c.Currency), Amount: c.Amount, Reason: ReasonWithdraw, Ref: c.Ref})
+	l.trimClaim(from, c.Amount)
 	return Result{}
 }
 
@@ -205,6 +212,9 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 		remembered, _ := l.PayoutAddress(c.Party, c.Name, c.Currency)
 		c = new(*c)
 		c.To = remembered.To
+	}
+	if l.isSale(c.Party, c.Currency) {
+		return l.requestDollars(c)
 	}
 	var ck check
 	ck.party(c.Party, c.Name, c.Currency)
@@ -237,6 +247,14 @@ func (l *Ledger) requestWithdrawal(c *RequestWithdrawal) Result {
 			return res
 		}
 	}
+	if res := l.checkTreasuryPayout(from, c.Amount); res.Code != CodeOK {
+		return res
+	}
+	return l.openWithdrawal(from, c)
+}
+
+// openWithdrawal carries out a request that was checked.
+func (l *Ledger) openWithdrawal(from AccountID, c *RequestWithdrawal) Result {
 	to := l.withdrawingAccount(c.Currency)
 	i, row := l.withdrawals.add()
 	id := WithdrawalID(i)
@@ -292,7 +310,30 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 		t.Credit, t.Reason, t.Ref = external(w.Currency), ReasonWithdraw, text
 	}
 	l.transfer(&t)
+	l.endSale(w)
+	if state == WithdrawalConfirmed {
+		l.trimClaim(w.Account, w.Amount)
+	}
 	return Result{ID: uint64(id)}
+}
+
+// openWithdrawalsOf returns the withdrawals of an account that haven't ended.
+func (l *Ledger) openWithdrawalsOf(account AccountID) []*Withdrawal {
+	var open []*Withdrawal
+	for _, id := range l.withdrawalsOf[account] {
+		if w := l.withdrawals.get(int(id)); w.State == WithdrawalOpen {
+			open = append(open, w)
+		}
+	}
+	return open
+}
+
+// requestedOf returns the sum of an account's open withdrawals.
+func (l *Ledger) requestedOf(account AccountID) (sum int64) {
+	for _, w := range l.openWithdrawalsOf(account) {
+		sum += w.Amount
+	}
+	return sum
 }
 
 // WithdrawalCount returns the highest number of a withdrawal, or that a recovery has skipped.

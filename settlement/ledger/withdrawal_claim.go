@@ -64,7 +64,7 @@ func (l *Ledger) claimWithdrawal(c *ClaimWithdrawal) Result {
 	if res := l.checkNotHeld(); res.Code != CodeOK {
 		return res
 	}
-	if why := l.PayoutBlocked(l.now, &w); why != "" && l.revisedTwice {
+	if why := l.PayoutBlocked(l.now, &w); why != "" && l.follows(RevisionScopedKeys) {
 		return refuse(CodeInsufficient, "withdrawal %d can't be paid now: %s", w.ID, why)
 	}
 	l.claimed.put(*c)

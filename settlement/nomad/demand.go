@@ -44,7 +44,7 @@ const (
 	MaxStandbyHourlyMeta = "joule_max_standby_hourly"
 )
 
-// StrictCapMeta, with the value "true", makes MaxHourlyMeta limit the charge too, whatever a task uses (rule U10).
+// StrictCapMeta, with the value "true", makes MaxHourlyMeta and MaxStandbyHourlyMeta limit the charge too, whatever a task uses (rule U10).
 const StrictCapMeta = "joule_strict_cap"
 
 // PriceCap is the most that a job pays for a task, in nUSD an hour. 0 is no limit.

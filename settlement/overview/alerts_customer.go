@@ -74,6 +74,9 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 			all.Text, all.Target = fmt.Sprintf("%s jobs %s: %s.", number(len(jobs)), kind.many, namesOf(jobs, jobName)), self
 		})
 	}
+	if err := o.verdictAlerts(ctx, &a, c); err != nil {
+		return nil, err
+	}
 	if w.nomadErr != nil {
 		a.add("nomad_unreachable", warning, nil, nomadTrouble(w.nomadErr), "Running tasks continue, but new tasks may not start. Tell the operator if this persists.")
 	}

@@ -16,7 +16,8 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	var s ledger.Supplier
 	var stake ledger.Stake
 	var account ledger.Account
-	var anyOwed bool
+	var anyOwed, suspended bool
+	var funds string
 	if err := o.src.Node.Read(ctx, func(l *ledger.Ledger) error {
 		s, _ = l.Supplier(name)
 		if s.ID == 0 {
@@ -25,6 +26,7 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 		stake, _ = l.Stake(s.ID)
 		account, _ = l.AccountByName("supplier/"+name, ledger.JOULE)
 		_, anyOwed = l.NextOwed(0)
+		suspended, funds = l.Suspended(s.ID), payableWords(l, o.now(), s.ID)
 		return nil
 	}); err != nil {
 		return nil, err
@@ -35,6 +37,10 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 		return nil, err
 	}
 	o.unguardedHostsAlert(ctx, &a, name)
+	if suspended {
+		a.add("supplier_suspended", critical, &joulev1.Target{Kind: "supplier", Supplier: name},
+			name+" is suspended, so its hosts get no work and it gets no payouts.", suspensionAdvice(name))
+	}
 	if target := (&joulev1.Target{Kind: "stake", Supplier: name}); stake.Bonded < stake.Required {
 		a.add("stake_short", critical, target, "The stake is "+amount(stake.Required-stake.Bonded, ledger.JOULE)+" short, so no host gets new work.", stakeAdvice(name))
 	} else if n := hosts.states[hostStakeShort]; n > 0 {
@@ -52,7 +58,11 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	if anyOwed {
 		o.payAlert(ctx, &a, name, account.ID)
 	}
-	return a.response(hosts.summary()), nil
+	return a.response(hosts.summary(), funds), nil
+}
+
+func suspensionAdvice(supplier string) string {
+	return "Only an operator can end that, with `joule supplier resume " + supplier + "`."
 }
 
 func (o *Overview) hostAlerts(ctx context.Context, a *alerts, s ledger.Supplier) (*fleet, error) {

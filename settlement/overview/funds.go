@@ -26,10 +26,20 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 		account, _ := l.AccountByName("supplier/"+name, ledger.JOULE)
 		out.PayableNj, out.BondedNj, out.UnbondingNj = int64(l.Payable(now, s.ID)), int64(stake.Bonded), int64(stake.Unbonding)
 		out.HeldNj, out.Holds = account.Balance-out.PayableNj, earningsHolds(l, now, s.ID)
+		inUSD, _ := l.AccountByName("supplier/"+name, ledger.USD)
+		var requestedNUSD int64
 		for _, id := range q.withdrawals {
-			if w, _ := l.Withdrawal(id); w.Account == account.ID && w.State == ledger.WithdrawalOpen {
+			switch w, _ := l.Withdrawal(id); {
+			case w.State != ledger.WithdrawalOpen:
+			case w.Account == account.ID:
 				out.RequestedNj += w.Amount
+			case w.Account == inUSD.ID:
+				requestedNUSD += w.Amount
 			}
+		}
+		if claim := l.DollarClaim(s.ID); l.DollarPayouts() || claim.Dollars > 0 || requestedNUSD > 0 {
+			out.Dollars = &joulev1.DollarFunds{PayableNusd: int64(l.PayableDollars(now, s.ID)),
+				ClaimNusd: int64(claim.Dollars), ClaimNj: int64(claim.Amount), RequestedNusd: requestedNUSD}
 		}
 		return nil
 	}); err != nil {
@@ -40,6 +50,14 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 			out.FinedNj += int64(f.Plan.Taken())
 		}
 	})
+}
+
+// payableWords says what a supplier can withdraw, or is "" if it has no choice of currency.
+func payableWords(l *ledger.Ledger, now ledger.Time, id ledger.SupplierID) string {
+	if !l.DollarPayouts() && l.DollarClaim(id).Dollars == 0 {
+		return ""
+	}
+	return amount(l.Payable(now, id), ledger.JOULE) + " can be paid out now; the earnings in that can be sold for " + dollars(l.PayableDollars(now, id)) + "."
 }
 
 var holdWords = map[ledger.HoldReason]string{

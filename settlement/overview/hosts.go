@@ -78,7 +78,7 @@ func resources(a nomad.Amount) *joulev1.Resources {
 func (o *Overview) JoinedHost(ctx context.Context, id ledger.HostID) (out *joulev1.JoinedHost, err error) {
 	err = o.eachHost(ctx, 0, id-1, o.knownNodes(ctx), func(l *ledger.Ledger, h *host) bool {
 		out = &joulev1.JoinedHost{Host: h.summary(l), TakesWork: h.node != nil && (h.state == hostWorks || h.state == hostReady)}
-		out.HeldBack = slices.Contains([]hostState{hostNoOffer, hostQuarantined, hostStakeShort, hostPaused, hostRetired}, h.state) || h.state == hostDrained && !h.node.Aside
+		out.HeldBack = slices.Contains([]hostState{hostNoOffer, hostQuarantined, hostSuspended, hostStakeShort, hostPaused, hostRetired}, h.state) || h.state == hostDrained && !h.node.Aside
 		return false
 	})
 	return out, err

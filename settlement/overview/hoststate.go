@@ -26,6 +26,7 @@ const (
 	hostUnheard // this server has only just started
 	hostNoOffer
 	hostQuarantined
+	hostSuspended
 	hostStakeShort
 	hostNotInNomad
 	hostUnhealthy
@@ -46,7 +47,8 @@ var hostWords = [hostStates]struct {
 	hostUnheard:     {idle, "", "hasn't connected yet", "haven't connected yet"},
 	hostNoOffer:     {warning, "host_no_offer", "has no prices", "have no prices"},
 	hostQuarantined: {critical, "host_quarantined", "is quarantined", "are quarantined"},
-	hostStakeShort:  {critical, "", "lacks stake", "lack stake"}, // the alert is about the stake
+	hostSuspended:   {critical, "", "is suspended", "are suspended"}, // the alert is about the supplier
+	hostStakeShort:  {critical, "", "lacks stake", "lack stake"},     // the alert is about the stake
 	hostNotInNomad:  {critical, "host_not_in_nomad", "is unreachable for Nomad", "are unreachable for Nomad"},
 	hostUnhealthy:   {critical, "host_unhealthy", "has a fault", "have a fault"},
 	hostDrained:     {idle, "", "is drained", "are drained"},
@@ -98,6 +100,8 @@ func (h *host) judge(l *ledger.Ledger, nodesKnown bool, now time.Time) hostState
 	switch {
 	case h.Retired:
 		return hostRetired
+	case l.Suspended(h.Supplier):
+		return hostSuspended
 	case h.paused(now):
 		return hostPaused
 	case h.silent >= silentAfter:
@@ -140,6 +144,8 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 		return condition(severity, "no offer", "it has no prices", "Set its prices, in dollars an hour: `joule offer set "+h.Name+" --cpu USD --memory USD`.")
 	case hostQuarantined:
 		return h.quarantineCondition()
+	case hostSuspended:
+		return condition(severity, "suspended", "an operator has suspended its supplier", suspensionAdvice(supplier))
 	case hostStakeShort:
 		return condition(severity, "stake short", join("; ", "the stake covers no further task", goOn), stakeAdvice(supplier))
 	case hostNotInNomad:

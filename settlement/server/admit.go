@@ -58,7 +58,7 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request) (_ admitted, done
 		return c, func() {}, nil
 	}
 	refresh := r.Header.Get(headerConsistency) != "stale" || !rule.reads
-	if c.id.Role == access.Nobody && !rule.host && !rule.invited {
+	if c.id.Role == access.Nobody && !rule.tokenless {
 		var err error
 		c.caller, err = s.identifyStranger(r.Context(), c.caller, refresh)
 		if err != nil {

@@ -112,7 +112,7 @@ func (n names) folded(v *ledger.Lease, f *bill.Lease) *joulev1.Lease {
 	out.Bounds, out.Quality = boundNames(f.Usage.Bounds), qualityNames(f.Usage.Quality)
 	out.PaidNj, out.FeeNj = int64(f.PaidNJ), int64(f.FeeNJ)
 	out.UnconvertedNusd, out.LastSeq = int64(f.Accrued), f.Usage.Seq
-	out.Refunded = f.Refunded
+	out.Refunded, out.RemedyNj = f.Refunded, unlessZero(int64(f.RemedyNJ))
 	if f.Opened.PayIn == ledger.USD {
 		out.ChargedNusd = f.Charged
 	}

@@ -94,7 +94,7 @@ type billedLease struct {
 // isEmpty reports whether the lease was opened before from and has no usage, charge or
 // refund since.
 func (p *billedLease) isEmpty(from ledger.Time) bool {
-	return p.OpenedUnixMs < int64(from) && p.ChargedNusd == 0 && p.PaidNj == 0 && p.Refunded == 0 && p.Billed.WallMs == 0
+	return p.OpenedUnixMs < int64(from) && p.ChargedNusd == 0 && p.PaidNj == 0 && p.Refunded == 0 && p.RemedyNj == nil && p.Billed.WallMs == 0
 }
 
 // billLine returns a lease's line for a period: its totals at the end (after) less those at
@@ -140,6 +140,7 @@ func (n names) billLine(v *ledger.Lease, before, after *bill.Lease, ended bool) 
 	out.PaidNj -= was.PaidNj
 	out.FeeNj -= was.FeeNj
 	out.Refunded -= was.Refunded
+	out.RemedyNj = unlessZero(out.GetRemedyNj() - was.GetRemedyNj())
 	out.Billed = subtract(out.Billed, was.Billed)
 	if was.Standby != nil {
 		out.Standby = subtract(out.Standby, was.Standby)
@@ -166,6 +167,7 @@ func addLease(out *joulev1.GetBillResponse, sums map[string]*joulev1.SupplierSum
 	} else {
 		out.RefundedNusd += lease.Refunded
 	}
+	out.RemedyNj = unlessZero(out.GetRemedyNj() + lease.GetRemedyNj())
 	out.Proof.RecomputedNusd += lease.recomputed
 	sum := sums[lease.Supplier]
 	if sum == nil {
@@ -181,7 +183,10 @@ func addLease(out *joulev1.GetBillResponse, sums map[string]*joulev1.SupplierSum
 	sum.FeeNj += lease.FeeNj
 }
 
-// leasesToBill returns a page of the leases that ran or were corrected in the period, and
+// remedyDelayMaxMs bounds the time from a fine's end to its remedy, which waits for the next Tick.
+const remedyDelayMaxMs = 31 * 86_400_000
+
+// leasesToBill returns a page of the leases that ran, or were corrected or refunded, in the period, and
 // whether there are more. Leases paid in JOULE are always included, since their charge may
 // wait for a rate beyond their end (rule M6).
 func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, after ledger.LeaseID, limit int) (page []ledger.Lease, more bool, err error) {
@@ -203,6 +208,9 @@ func (s *Server) leasesToBill(ctx context.Context, r *joulev1.GetBillRequest, af
 			} else if v.At < from {
 				break
 			}
+		}
+		for _, id := range l.RemediedLeases(c.ID, from-remedyDelayMaxMs, to) {
+			corrected[id] = true
 		}
 		job, _ := l.JobByName(c.ID, r.Job)
 		ofOneJob = r.Job != "" && (from == 0 || job.Leases < leasesPerRead)

@@ -116,7 +116,7 @@ func closeReasonName(r ledger.CloseReason) string {
 func transferReasonName(r ledger.Reason) string {
 	names := [...]string{"", "deposit", "withdraw", "mint", "hold", "release", "charge", "pay", "fee", "accrue", "convert",
 		"withdraw request", "withdraw return", "correct", "bond", "unbond", "unbonded", "fine", "fine return", "remedy", "forfeit", "buy stake",
-		"debt", "repay", "write off", "credit line"}
+		"debt", "repay", "write off", "credit line", "sell", "sell return"}
 	if int(r) < len(names) {
 		return names[r]
 	}
@@ -172,7 +172,7 @@ func (n names) lease(v *ledger.Lease) *joulev1.Lease {
 		Bounds: boundNames(v.Bounds), Quality: qualityNames(v.Quality),
 		Hold: v.Hold, ChargedNusd: int64(v.ChargedNUSD), PaidNj: int64(v.PaidNJ), FeeNj: int64(v.FeeNJ),
 		UnconvertedNusd: int64(v.UnconvertedNUSD), FeePpm: v.FeePPM, RateId: uint32(v.LastRate),
-		PayIn: joulev1.Currency(v.PayIn), LastSeq: v.LastSeq, BudgetNusd: int64(v.Budget), CapNusdPerHour: int64(v.Cap),
+		PayIn: joulev1.Currency(v.PayIn), LastSeq: v.LastSeq, BudgetNusd: int64(v.Budget), CapNusdPerHour: int64(v.Cap), StandbyCapNusdPerHour: unlessZero(int64(v.StandbyCap)),
 	}
 	if report, ok := n.l.ReportOf(v.ID); ok {
 		out.ReportFineId = uint32(report.ID)
@@ -193,4 +193,13 @@ func totalsIfAny(usage dimension.Totals) *joulev1.Totals {
 		return nil
 	}
 	return joulev1.NewTotals(usage)
+}
+
+// unlessZero is for a field that is left out of JSON while it is 0.
+func unlessZero[T comparable](v T) *T {
+	var zero T
+	if v == zero {
+		return nil
+	}
+	return &v
 }

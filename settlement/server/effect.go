@@ -50,6 +50,10 @@ func notesOn(l *ledger.Ledger, cmd ledger.Command) (notes []string) {
 		withdrawals = append(withdrawals, c.Withdrawal)
 	case *ledger.ConfirmBatch:
 		withdrawals = c.Withdrawals
+	case *ledger.RestrictPayouts:
+		if value := l.ReleasedValue(c); value > 0 {
+			notes = append(notes, "up to "+order.Amount(int64(value), ledger.USD)+" become payable")
+		}
 	case *ledger.OverrideRate:
 		if rate, ok := l.RateByID(c.Rate); ok {
 			notes = append(notes, fmt.Sprintf("rate %d is %s per JOULE", c.Rate, order.Amount(int64(rate.NUSDPerJoule), ledger.USD)))
@@ -63,7 +67,8 @@ func notesOn(l *ledger.Ledger, cmd ledger.Command) (notes []string) {
 	policy, controls := l.Policy(), l.Controls()
 	inForce := []ledger.Command{&ledger.SetPolicy{FeePPM: policy.FeePPM, SliceMs: policy.SliceMs}, &ledger.SetRateGuard{RateGuard: policy.Guard},
 		&ledger.SetStakePolicy{StakePolicy: policy.Stake}, &ledger.SetFineSchedule{FineSchedule: policy.Fines},
-		&ledger.SetApprovals{ApprovalPolicy: controls.Approvals}, &ledger.SetBounds{Bounds: controls.Bounds}, &ledger.SetEarnedStake{EarnedStake: l.EarnedStake()}}
+		&ledger.SetApprovals{ApprovalPolicy: controls.Approvals}, &ledger.SetBounds{Bounds: controls.Bounds}, &ledger.SetEarnedStake{EarnedStake: l.EarnedStake()},
+		&ledger.SetDollarPayouts{On: l.DollarPayouts()}}
 	if rate, ok := l.Rate(); ok {
 		inForce = append(inForce, &ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule})
 	}

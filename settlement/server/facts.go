@@ -88,6 +88,12 @@ func (n names) fact(out *joulev1.JournalEntry, fact ledger.Fact) {
 		say("extra prices", "%s", extraPricesText(f.Prices))
 	case *ledger.LeaseCapped:
 		say("lease capped", "at most %d nUSD per hour", f.Hourly)
+	case *ledger.StandbyCapped:
+		say("standby capped", "at most %d nUSD per hour on standby", f.Hourly)
+	case *ledger.DollarPayoutsSet:
+		say("dollar payouts set", "on: %t", f.On)
+	case *ledger.EarningsSold:
+		say("earnings sold", "%s of %s for %d nUSD, in withdrawal %d", nj(f.Amount), n.supplier(f.Supplier), f.Dollars, f.Withdrawal)
 	case *ledger.LeaseReported:
 		say("lease reported", "fine %d: %s", f.ID, f.Why)
 	case *ledger.ExtraUsage:

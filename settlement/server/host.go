@@ -129,7 +129,9 @@ func (s *Server) openLease(ctx context.Context, host *ledger.Host, r *joulev1.Op
 		Prices: joulev1.NewPrices(prices), Hold: res.Lease.Hold, Resources: apiResources(cmd.Resources),
 	}
 	if cmd.Cap != 0 {
-		out.AllowanceNusdPerHour = new(int64(ledger.Allowance(cmd.Cap, cmd.Resources, ledger.PricesOf(prices))))
+		if err := s.addAllowances(ctx, out); err != nil {
+			return nil, err
+		}
 	}
 	if r := task.Rollout; task.Slots > 0 {
 		ms := func(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }

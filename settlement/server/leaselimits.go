@@ -16,8 +16,11 @@ import (
 func (s *Server) limitLease(ctx context.Context, cmd *ledger.OpenLease, task *nomad.Task) error {
 	return s.node.Read(ctx, func(l *ledger.Ledger) error {
 		if opened, repeat := l.LeaseByKey(cmd.Alloc, cmd.Task, cmd.Invocation); repeat {
-			cmd.Resources.MilliCores = opened.Resources.MilliCores
+			cmd.Resources.MilliCores, cmd.StandbyCap = opened.Resources.MilliCores, opened.StandbyCap
 			return nil
+		}
+		if cmd.Cap != 0 && cmd.Slots > 0 && l.Revision() >= ledger.RevisionDollars { // older servers don't know this cap
+			cmd.StandbyCap = ledger.NUSD(task.Cap.Standby)
 		}
 		host, _ := l.Host(cmd.Host)
 		record, _ := l.HostRecord(host.ID)
@@ -39,6 +42,18 @@ func (s *Server) limitLease(ctx context.Context, cmd *ledger.OpenLease, task *no
 		}
 		active, standby := market.OfferedPrice(l, &host, task)
 		return checkCap(host.Name, task.Cap, active, standby)
+	})
+}
+
+// addAllowances tells the host what a lease's caps leave for the usage that it measures (rule U10).
+func (s *Server) addAllowances(ctx context.Context, out *joulev1.OpenLeaseResponse) error {
+	return s.node.Read(ctx, func(l *ledger.Ledger) error {
+		lease, _ := l.Lease(ledger.LeaseID(out.LeaseId))
+		out.AllowanceNusdPerHour = new(int64(ledger.Allowance(lease.Cap, lease.Resources, lease.Prices)))
+		if lease.StandbyCap != 0 {
+			out.StandbyAllowanceNusdPerHour = new(int64(ledger.StandbyAllowance(lease.Cap, lease.StandbyCap, lease.StandbyPercent, lease.Resources, lease.Prices)))
+		}
+		return nil
 	})
 }
 

@@ -159,3 +159,30 @@ func TestU10_WrongCPUTimeStaysWithinATypedCap(t *testing.T) {
 		t.Errorf("charged %d, recomputed %s, with bounds %v; want %d and the bound cap", got.ChargedNusd, explained.RecomputedNusd, got.Bounds, want)
 	}
 }
+
+func TestU10_AStrictCapHoldsOnStandby(t *testing.T) {
+	const wallMs, standbyCap = 900, 60_000_000
+	f := start(t)
+	f.world()
+	f.record(&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 10e6, CPU: 40e6}, StandbyPercent: 50})
+	f.record(&ledger.RecordMeasurement{Host: "h1", Speed: 1000, Throughput: 8000, MemoryMiB: 16 << 10})
+	task := f.allocs.tasks["a1"]
+	task.Slots, task.Count = 1, 2
+	task.MilliCores, task.Demand = 8000, nomad.Demand{Reserved: 0.04, Cores: 1}
+	task.Cap = nomad.PriceCap{Active: 400_000_000, Standby: standbyCap}
+	lease := f.openLease()
+	if active, standby := lease.GetAllowanceNusdPerHour(), lease.GetStandbyAllowanceNusdPerHour(); active != 390e6 || standby != 110e6 {
+		t.Errorf("the host is told allowances of %d and %d, want each cap at the full prices, less the base price", active, standby)
+	}
+	s, err := f.connect("h1", "crowd", f.key)
+	f.ok(err)
+	batch := s.batch(ledger.Record{Lease: ledger.LeaseID(lease.LeaseId), Seq: 1, Epoch: lease.Epoch, Known: ledger.KnownAll,
+		Standby: ledger.Totals{WallMs: wallMs, CPUMs: 8 * wallMs}})
+	s.send(batch, s.sign(batch))
+
+	explained, err := f.api.ExplainLease(t.Context(), &joulev1.ExplainLeaseRequest{LeaseId: lease.LeaseId})
+	f.ok(err)
+	if got, want := explained.Lease, int64(standbyCap*wallMs/3_600_000); got.ChargedNusd != want || got.GetStandbyCapNusdPerHour() != standbyCap {
+		t.Errorf("got %v, want a charge of %d nUSD", got, want)
+	}
+}

@@ -97,7 +97,7 @@ func TestEveryProcedureUnderSignedApprovals(t *testing.T) {
 	}
 	const want = "SetPolicy Deposit Mint Withdraw RequestWithdrawal ConfirmWithdrawal ConfirmBatch RequestWithdrawal FailWithdrawal " +
 		"SetPayoutAddress RequestWithdrawal CancelWithdrawal RequestWithdrawal RequestWithdrawal StartPayout ReversePayment SupplierDeposit SetRateGuard OverrideRate SetRate " +
-		"CorrectLease CorrectDeposit CloseCustomer SetCreditLine WriteOffDebt SetEarnedStake SetStakePolicy BuyStake SetFineSchedule GrantAccess RotateAccess RevokeAccess SetBounds SetApprovals"
+		"CorrectLease CorrectDeposit CloseCustomer SetCreditLine WriteOffDebt ResumeSupplier SetDollarPayouts SetEarnedStake SetStakePolicy BuyStake SetFineSchedule GrantAccess RotateAccess RevokeAccess SetBounds SetApprovals"
 	if got := strings.Join(waited, " "); got != want {
 		t.Errorf("waited: %s\nwant:   %s", got, want)
 	}

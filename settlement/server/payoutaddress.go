@@ -61,6 +61,9 @@ func (s *Server) payoutAddress(ctx context.Context, r payerRequest) (*joulev1.Pa
 	err = s.node.Read(ctx, func(l *ledger.Ledger) error {
 		a, res := l.PayoutAddress(party, r.GetName(), cur)
 		out.Account, out.To, out.AutoFromNj = names{l}.account(a.Account), a.To, a.AutoFrom
+		if a.Account == 0 { // a supplier's USD account is opened with its first address or payout
+			out.Account = "supplier/" + r.GetName()
+		}
 		return res.Err()
 	})
 	out.CheckedAs, _ = payee.Check(out.To)

@@ -23,6 +23,12 @@ func (s *Server) GetPolicy(ctx context.Context, _ *joulev1.GetPolicyRequest) (*j
 		if earned := l.EarnedStake(); earned.SharePPM > 0 {
 			out.EarnedStake = &joulev1.EarnedStake{SharePpm: earned.SharePPM, StarterNusd: int64(earned.Starter)}
 		}
+		if l.DollarPayouts() || l.ClaimedDollars() > 0 {
+			out.DollarPayouts = &joulev1.DollarPayouts{On: l.DollarPayouts()}
+			if !callerOf(ctx).id.Role.HasSubject() {
+				out.DollarPayouts.ClaimedNusd = new(int64(l.ClaimedDollars()))
+			}
+		}
 		out.Fines = &joulev1.FineSchedule{AppealMs: p.Fines.AppealMs, RepeatMs: p.Fines.RepeatMs, DayCapPpm: p.Fines.DayCapPPM}
 		for _, r := range p.Fines.Rules {
 			out.Fines.Rules = append(out.Fines.Rules, &joulev1.FineRule{Reason: r.Reason.String(), SharePpm: r.SharePPM,

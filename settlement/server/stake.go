@@ -102,7 +102,7 @@ func (s *Server) GetSupplier(ctx context.Context, r *joulev1.GetSupplierRequest)
 				out.OwedWaitsFor = waiting.waitsFor
 			}
 		}
-		out.Stake = names{l}.stake(r.Supplier)
+		out.Stake, out.Suspended = names{l}.stake(r.Supplier), unlessZero(l.Suspended(sup.ID))
 		for id := ledger.HostID(1); id <= l.HostCount(); id++ {
 			if h, ok := l.HostByID(id); ok && h.Supplier == sup.ID {
 				out.OpenLeases += h.OpenLeases

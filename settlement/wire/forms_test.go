@@ -164,7 +164,8 @@ func TestForms(t *testing.T) {
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting and the amendment",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment and held earnings",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports and locations"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports and locations",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations and dollars"} {
 		st := fullState()
 		st.Revised = name != "state"
 		st.Amended = strings.Contains(name, "amendment")
@@ -192,6 +193,11 @@ func TestForms(t *testing.T) {
 		}
 		if !strings.Contains(name, "locations") {
 			st.Locations = nil
+		}
+		if strings.Contains(name, "dollars") {
+			st.EarningsHolds[0].Unconverted, st.EarningsHolds[0].Dollars = 1, 2
+		} else {
+			st.LaterRevision, st.Deadlines = 0, nil
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

@@ -46,6 +46,7 @@ const (
 	snapshotHolds    = 16 // adds the holds on suppliers' earnings
 	snapshotChecked  = 17 // adds leases' caps, and customers' reports of leases
 	snapshotLocated  = 18 // adds hosts' locations
+	snapshotDollars  = 19 // adds the number of the revision, claims and sales for USD, suspended suppliers, standbys' caps and leases' deadlines
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -193,9 +194,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotLocated {
+	if version < snapshotVersion || version > snapshotDollars {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotLocated), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotDollars), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.LaterRevision != 0, len(st.Deadlines) > 0:
+		return snapshotDollars
 	case len(st.Locations) > 0:
 		return snapshotLocated
 	case st.Caps, slices.ContainsFunc(st.Fines, func(f ledger.Fine) bool { return f.Report != ledger.Report{} }):
@@ -99,6 +101,11 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		supplier = func(s *ledger.SupplierState, f *ledger.Fields) {
 			s.Fields(f)
 			ledger.Num(f, "earned", &s.Earned)
+			if version >= snapshotDollars {
+				s.Claim.Fields(f)
+				ledger.Num(f, "usd", &s.USD)
+				f.Bool("suspended", &s.Suspended)
+			}
 		}
 	}
 	job, lease, device := (*ledger.JobState).Fields, (*ledger.LeaseState).Fields, (*ledger.Device).Fields
@@ -125,6 +132,16 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		extraLease = func(x *ledger.ExtraLease, f *ledger.Fields) {
 			x.Fields(f)
 			x.Cap.Fields(f)
+			if version >= snapshotDollars {
+				ledger.Num(f, "cap.standby_hourly", &x.Cap.StandbyHourly)
+			}
+		}
+	}
+	hold := func(h *ledger.EarningsHold, f *ledger.Fields) {
+		h.Fields(f)
+		if version >= snapshotDollars {
+			ledger.Num(f, "unconverted", &h.Unconverted)
+			ledger.Num(f, "dollars", &h.Dollars)
 		}
 	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
@@ -192,10 +209,14 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.addForgetting(st)
 	}
 	if version >= snapshotHolds {
-		c.pools = append(c.pools, list("earnings holds", &st.EarningsHolds, (*ledger.EarningsHold).Fields))
+		c.pools = append(c.pools, list("earnings holds", &st.EarningsHolds, hold))
 	}
 	if version >= snapshotLocated {
 		c.pools = append(c.pools, list("locations", &st.Locations, (*ledger.Location).Fields))
+	}
+	if version >= snapshotDollars {
+		c.pools = append(c.pools, list("sales", &st.Sales, (*ledger.Sale).Fields))
+		c.pools = append(c.pools, list("deadlines", &st.Deadlines, (*ledger.LeaseDeadline).Fields))
 	}
 	return c
 }
@@ -270,6 +291,10 @@ func (h secondHead) Fields(f *ledger.Fields) {
 	}
 	if h.version >= snapshotChecked {
 		f.Bool("caps", &h.st.Caps)
+	}
+	if h.version >= snapshotDollars {
+		ledger.Num(f, "later_revision", &h.st.LaterRevision)
+		f.Bool("dollar_payouts", &h.st.DollarPayouts)
 	}
 }
 

@@ -17,5 +17,7 @@
 // likes: the same seed gives the same faults and commands, not always the same
 // interleaving. SIM_SEED and SIM_TIME choose what `make sim` runs.
 //
+// stopped_test.go runs the leader's duties against hosts that go on reporting a stopped job.
+//
 // `make soak` runs one such cluster for a month and plots what it uses (soak_test.go).
 package sim

@@ -52,8 +52,8 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d runs, last seed %d: %v", runs, seed-1, total)
 }
 
-// run is one cluster's life.
-func run(t *testing.T, seed uint64) (counts map[string]int) {
+// inBubble runs a cluster's life in virtual time.
+func inBubble(t *testing.T, counts map[string]int, life func(*testing.T)) {
 	defer func() {
 		// The library never answers some proposals that were queued when it shut
 		// down: those goroutines are all that may be left.
@@ -64,18 +64,36 @@ func run(t *testing.T, seed uint64) (counts map[string]int) {
 			counts["bubbles with leftovers"]++
 		}
 	}()
+	synctest.Test(t, life)
+}
+
+// stop closes the servers that run.
+func (c *cluster) stop() {
+	for _, s := range c.servers {
+		if n, _ := s.live(); n != nil {
+			if err := n.Close(); err != nil {
+				c.tb.Errorf("%s: close: %v", s.id, err)
+			}
+		}
+	}
+	c.closing.Wait()
+}
+
+// run is one cluster's life.
+func run(t *testing.T, seed uint64) map[string]int {
+	counts := map[string]int{}
 	log := slog.New(slog.DiscardHandler)
 	if os.Getenv("SIM_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
-	synctest.Test(t, func(t *testing.T) {
+	inBubble(t, counts, func(t *testing.T) {
 		servers := 3
 		if seed%4 == 0 {
 			servers = 5
 		}
 		c := newCluster(t, seed, servers, log)
 		c.steady = seed%3 != 0
-		counts = c.counts
+		c.counts = counts
 		h := new(history)
 		for _, s := range c.servers {
 			s.bringUp()
@@ -114,14 +132,7 @@ func run(t *testing.T, seed uint64) (counts map[string]int) {
 		c.check(h)
 		stop()
 		others.Wait()
-		for _, s := range c.servers {
-			if n, _ := s.live(); n != nil {
-				if err := n.Close(); err != nil {
-					t.Errorf("%s: close: %v", s.id, err)
-				}
-			}
-		}
-		c.closing.Wait()
+		c.stop()
 	})
 	return counts
 }

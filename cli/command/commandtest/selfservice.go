@@ -27,3 +27,9 @@ func (s *Server) SuggestOffers(ctx context.Context, req *joulev1.SuggestOffersRe
 	suggestions := []*joulev1.OfferSuggestion{{Host: host, InUsePpm: 120_000, SimilarInUsePpm: new(uint32(640_000))}}
 	return &joulev1.SuggestOffersResponse{Suggestions: suggestions}, s.enter(ctx, "SuggestOffers", req)
 }
+
+// SuspendSupplier implements the API.
+func (s *Server) SuspendSupplier(ctx context.Context, req *joulev1.SuspendSupplierRequest) (*joulev1.SuspendSupplierResponse, error) {
+	defer s.mu.Unlock()
+	return &joulev1.SuspendSupplierResponse{DrainedHosts: []string{"crowd-1"}}, s.enter(ctx, "SuspendSupplier", req)
+}

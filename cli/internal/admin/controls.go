@@ -3,7 +3,6 @@ package admin
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
-	"github.com/joulecloud/joule/cli/output"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/money"
@@ -126,14 +124,8 @@ func confirmSlips(in *frame.Invocation, req *joulev1.CheckSlipsRequest) error {
 		}
 		return resp, err
 	}, req)
-	if len(resp.GetWarnings()) == 0 {
+	if err != nil {
 		return err
 	}
-	for _, warning := range resp.Warnings {
-		_, _ = fmt.Fprintf(in.Deps.Err, "joule: warning: %s\n", output.Clean(warning))
-	}
-	if !in.AskYes("Set it anyway?") {
-		return frame.Invalidf("", "not confirmed: nothing has changed")
-	}
-	return nil
+	return in.ConfirmWarnings(resp.GetWarnings()...)
 }

@@ -29,6 +29,7 @@ func policyEarnedStakeCommand(b *frame.Builder) *cli.Command {
 		Flags: []cli.Flag{
 			frame.TextFlag("share", "`SHARE` of earnings that goes into the stake; 0% switches the policy off (required)"),
 			&cli.StringFlag{Name: "starter", Value: "0", Usage: "hourly value of open leases, in `USD`, that needs no stake"},
+			frame.YesFlag("don't ask before --starter is reset"),
 		},
 		Run: setEarnedStake,
 	})
@@ -47,11 +48,25 @@ func setEarnedStake(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
+	if share > 0 && !in.CLI.IsSet("starter") {
+		if err := confirmNoStarter(in); err != nil {
+			return err
+		}
+	}
 	resp, err := frame.Call(in, frame.Client.SetEarnedStake, &joulev1.SetEarnedStakeRequest{Key: in.IdempotencyKey(), SharePpm: share, StarterNusd: starter})
 	if err != nil {
 		return err
 	}
 	return in.Done(resp, 0, "earned stake set: %s", earnedStakeWords(&joulev1.EarnedStake{SharePpm: share, StarterNusd: starter}))
+}
+
+func confirmNoStarter(in *frame.Invocation) error {
+	policy, err := frame.Call(in, frame.Client.GetPolicy, &joulev1.GetPolicyRequest{})
+	starter := policy.GetEarnedStake().GetStarterNusd()
+	if err != nil || starter == 0 {
+		return err
+	}
+	return in.ConfirmWarnings(fmt.Sprintf("this resets --starter to 0; to keep it, add --starter %s", money.Number(money.USD, starter)))
 }
 
 func earnedStakeWords(p *joulev1.EarnedStake) string {

@@ -192,7 +192,7 @@ func policyCommand(b *frame.Builder) *cli.Command {
 			},
 			Run: setStakePolicy,
 		}),
-		policyEarnedStakeCommand(b), policyApprovalsCommand(b), policyBoundsCommand(b),
+		policyEarnedStakeCommand(b), policyDollarsCommand(b), policyApprovalsCommand(b), policyBoundsCommand(b),
 		b.Command(frame.Leaf{Name: "show", Usage: "show the current policy", Run: showPolicy}))
 }
 
@@ -296,6 +296,9 @@ func showPolicy(in *frame.Invocation) error {
 		f.Add("stake", "%s", stakeWords(p.GetStake()))
 		if p.GetEarnedStake() != nil {
 			f.Add("earned stake", "%s", earnedStakeWords(p.GetEarnedStake()))
+		}
+		if p.DollarPayouts != nil {
+			f.Add("payouts in USD", "%s", dollarPayoutsWords(p.DollarPayouts))
 		}
 		f.Add("fines", "%s; `joule fine schedule show` shows them", render.Count(len(p.GetFines().GetRules()), "rule"))
 		f.Add("approvals", "%s", approvalWords(p.GetApprovals()))

@@ -50,7 +50,7 @@ func settingFlags() []cli.Flag {
 		repeatedFlag("unset", "remove the environment variable with this `NAME`; may be repeated"),
 		repeatedFlag("domain", "custom domain `NAMES`, comma-separated"),
 		frame.TextFlag("reach", "private `NAMES` of your other services that the app connects to, such as db.postgres.internal"),
-		frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
+		frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"), notSuppliersFlag(),
 		frame.TextFlag("auth-secret", "the `NAME` of a secret with USER:PASSWORD for a private registry"),
 		frame.TextFlag("log-keep", "`MIB` of recent logs that the servers keep, up to 64 (default 4)"),
 		frame.TextFlag("start-limit", "`TIME` allowed for a task to download its image and models and become ready (default 5m, or 1h with --model)"),
@@ -201,6 +201,9 @@ func readReadiness(in *frame.Invocation, s *app.Spec) (err error) {
 func readPlacement(in *frame.Invocation, s *app.Spec) error {
 	if text := ""; given(in, "only-suppliers", &text) {
 		s.OnlySuppliers = slices.Sorted(slices.Values(app.List(text)))
+	}
+	if err := readNotSuppliers(in, s.OnlySuppliers, &s.NotSuppliers); err != nil {
+		return err
 	}
 	given(in, "network", &s.Network)
 	s.Network = cmp.Or(s.Network, app.Default().Network)

@@ -61,11 +61,18 @@ func checkReplacements(in *frame.Invocation, customer string, values map[string]
 	if err != nil {
 		return err
 	}
-	var replaced []string
+	var replaced, warnings []string
 	for _, secret := range stored.Secrets {
-		if values[secret.Name] != "" {
-			replaced = append(replaced, secret.Name)
+		if values[secret.Name] == "" {
+			continue
 		}
+		replaced = append(replaced, secret.Name)
+		if secret.BucketKey {
+			warnings = append(warnings, bucketKeyWarning(secret.Name))
+		}
+	}
+	if err := in.ConfirmWarnings(warnings...); err != nil {
+		return err
 	}
 	if len(replaced) == 0 {
 		return nil

@@ -51,7 +51,7 @@ func mapCommand(b *frame.Builder) *cli.Command {
 			repeatedFlag("compare", "with --check: local `COMMAND` that gets two files with results, and exits with 0 if they agree and 1 if not"),
 			&cli.BoolFlag{Name: "no-report", Usage: "with --check: don't report the leases that gave wrong results to the operators"},
 			repeatedFlag("env", "environment variable, as `NAME=VALUE`; may be repeated"),
-			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
+			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"), notSuppliersFlag(),
 			&cli.StringFlag{Name: "network", EnvVars: frame.EnvVars("JOULE_NETWORK"), Usage: "network `MODE`: bridge (internet access) or none (default bridge)"},
 			frame.CustomerFlag()}, appResources.flags(), accessFlags(), frame.LocationFlags("anywhere"))})
 }

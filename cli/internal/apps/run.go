@@ -35,7 +35,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "environment variable, as `NAME=VALUE`; may be repeated"},
 			&cli.StringFlag{Name: "label", Usage: "`LABEL` that groups runs: joule bill --job LABEL bills them together"},
 			&cli.StringFlag{Name: "network", Usage: "network `MODE`: bridge (internet access), host or none (default bridge)"},
-			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"),
+			frame.TextFlag("only-suppliers", "run only on hosts of the suppliers with these `NAMES`"), notSuppliersFlag(),
 			&cli.BoolFlag{Name: "stdin", Aliases: []string{"i"}, Usage: "pass standard input to the command"},
 			&cli.StringFlag{Name: "in", Usage: "`DIR` or s3://BUCKET/PREFIX to copy to /in before the command starts"},
 			&cli.StringFlag{Name: "out", Usage: "`DIR` or s3://BUCKET/PREFIX to copy /out to after the command exits"},
@@ -78,6 +78,9 @@ func runJob(in *frame.Invocation) error {
 		return err
 	}
 	o.Suppliers = app.List(in.CLI.String("only-suppliers"))
+	if err := readNotSuppliers(in, o.Suppliers, &o.NotSuppliers); err != nil {
+		return err
+	}
 	var err error
 	o.Budget = in.CLI.String("budget")
 	if o.Budget != "" {

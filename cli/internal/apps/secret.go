@@ -22,7 +22,8 @@ func secretCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{Name: "set", Usage: "store a secret from standard input or a prompt", Args: []string{"NAME"}, Run: setSecret,
 			Description: "The owner of a host can read the secrets of the tasks that run there. Example: joule secret set API_KEY --only-suppliers west-dc < key.txt",
 			Flags: []cli.Flag{frame.TextFlag("only-suppliers", `release it only to hosts of the suppliers with these `+"`NAMES`"+`; "" removes the restriction`), frame.CustomerFlag(),
-				frame.SwitchFlag("bucket-key", "store the key in the AWS_ variables, for joule run's s3:// URLs; no host gets it")}}),
+				frame.SwitchFlag("bucket-key", "store the key in the AWS_ variables, for joule run's s3:// URLs; no host gets it"),
+				frame.YesFlag("don't ask before a bucket's key and an ordinary secret replace each other")}}),
 		b.Command(frame.Leaf{Name: "import", Usage: "store each variable of a .env file as a secret", Args: []string{"FILE"}, Run: importSecrets,
 			Flags: []cli.Flag{frame.TextFlag("only-suppliers", "release them only to hosts of the suppliers with these `NAMES`"),
 				frame.TextFlag("prefix", "`TEXT` to put before each secret's name, such as staging_"),
@@ -62,6 +63,9 @@ func setSecret(in *frame.Invocation) error {
 	}
 	req := &joulev1.SetSecretRequest{Customer: c.Name, Name: in.Arg(0), OnlySuppliers: app.List(in.CLI.String("only-suppliers"))}
 	req.AnySupplier = in.CLI.IsSet("only-suppliers") && len(req.OnlySuppliers) == 0
+	if err := confirmKindOfSecret(in, req); err != nil {
+		return err
+	}
 	if in.CLI.Bool("bucket-key") {
 		return setBucketKey(in, req)
 	}
@@ -75,6 +79,28 @@ func setSecret(in *frame.Invocation) error {
 	in.Hint("running tasks keep the old value until `joule deploy --name APP --secret %s`", s.Name)
 	return in.Done(s, 0, "%s is stored. Whoever owns a host can read the secrets of the tasks on it: %s", s.Name,
 		cmp.Or(strings.Join(s.OnlySuppliers, ", "), "any supplier, unless --only-suppliers names some"))
+}
+
+// confirmKindOfSecret warns if a new value would also change who gets the secret.
+func confirmKindOfSecret(in *frame.Invocation, req *joulev1.SetSecretRequest) error {
+	stored, err := frame.Call(in, frame.Client.ListSecrets, &joulev1.ListSecretsRequest{Customer: req.Customer})
+	if err != nil {
+		return err
+	}
+	for _, old := range stored.Secrets {
+		switch {
+		case old.Name != req.Name || old.BucketKey == in.CLI.Bool("bucket-key"):
+		case old.BucketKey:
+			return in.ConfirmWarnings(bucketKeyWarning(old.Name))
+		default:
+			return in.ConfirmWarnings(old.Name + " becomes a bucket's key, which no task gets: tasks that need this secret can no longer start")
+		}
+	}
+	return nil
+}
+
+func bucketKeyWarning(name string) string {
+	return name + " is a bucket's key, and becomes an ordinary secret: runs can't use it for s3:// URLs, and hosts can get it"
 }
 
 func listSecrets(in *frame.Invocation) error {

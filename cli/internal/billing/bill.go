@@ -118,6 +118,9 @@ func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 			return err
 		}
 	}
+	if err := writeRemedies(w, b.GetLeases()); err != nil {
+		return err
+	}
 	if err := writeReruns(w, b.GetLeases()); err != nil {
 		return err
 	}
@@ -132,6 +135,20 @@ func WriteBill(w io.Writer, b *joulev1.GetBillResponse) error {
 		}
 	}
 	return writeProof(w, b)
+}
+
+// writeRemedies names the leases for which the customer got a part of a supplier's fine.
+func writeRemedies(w io.Writer, leases []*joulev1.Lease) error {
+	for _, l := range leases {
+		if l.GetRemedyNj() == 0 {
+			continue
+		}
+		line := fmt.Sprintf("refunded: %s for %s, out of a fine of %s", render.Amount(render.Joule, l.GetRemedyNj()), render.LeaseName(l.GetId()), l.GetSupplier())
+		if _, err := fmt.Fprintln(w, output.Clean(line)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // writeReruns names the leases of batch tasks that had begun before.

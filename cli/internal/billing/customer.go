@@ -2,6 +2,7 @@ package billing
 
 import (
 	"io"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -59,6 +60,9 @@ func ListParties(in *frame.Invocation, prefix string) error {
 	resp, err := accounts(in, &joulev1.ListAccountsRequest{Prefix: prefix})
 	if err != nil {
 		return err
+	}
+	if prefix == "supplier/" { // a supplier's USD account only passes payouts through
+		resp.Accounts = slices.DeleteFunc(resp.Accounts, func(a *joulev1.Account) bool { return a.Currency == render.USD })
 	}
 	return in.Result(resp, 0, func(w io.Writer) error {
 		return accountTable(resp.GetAccounts(), prefix).Write(w)

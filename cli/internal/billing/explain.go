@@ -104,6 +104,12 @@ func leaseFields(l *joulev1.Lease) *output.Fields {
 	if l.GetCapNusdPerHour() != 0 {
 		f.Add("cap", "%s an hour, whatever the usage", render.Amount(render.USD, l.GetCapNusdPerHour()))
 	}
+	if l.GetStandbyCapNusdPerHour() != 0 {
+		f.Add("cap on standby", "%s an hour", render.Amount(render.USD, l.GetStandbyCapNusdPerHour()))
+	}
+	if l.GetRemedyNj() != 0 {
+		f.Add("remedy", "%s, refunded out of the supplier's fine", render.Amount(render.Joule, l.GetRemedyNj()))
+	}
 	if l.GetReportFineId() != 0 {
 		f.Add("reported", "see `joule fine show %d`", l.GetReportFineId())
 	}

@@ -31,10 +31,19 @@ func writeFunds(w io.Writer, f *joulev1.SupplierFunds) error {
 	}
 	_, err := fmt.Fprintf(w, "\npayable now: %s\nheld:        %s in requested payouts, %s in fines that aren't final, %s not converted yet\nat stake:    %s, and %s unbonding\n",
 		render.Amount(render.Joule, f.PayableNj), render.Amount(render.Joule, f.RequestedNj), render.Amount(render.Joule, f.FinedNj), render.Amount(render.USD, f.OwedNusd), render.Amount(render.Joule, f.BondedNj), render.Amount(render.Joule, f.UnbondingNj))
+	if err == nil && f.Dollars != nil {
+		err = writeDollars(w, f.Dollars)
+	}
 	if err != nil || len(f.Holds) == 0 {
 		return err
 	}
 	return writeHolds(w, f)
+}
+
+func writeDollars(w io.Writer, d *joulev1.DollarFunds) error {
+	_, err := fmt.Fprintf(w, "in USD:      %s for the payable JOULE that you can sell, and %s in requested payouts\nclaim:       %s for %s, including what is held or at stake\n",
+		render.Amount(render.USD, d.PayableNusd), render.Amount(render.USD, d.RequestedNusd), render.Amount(render.USD, d.ClaimNusd), render.Amount(render.Joule, d.ClaimNj))
+	return err
 }
 
 // holdsShown is how many of the largest holds the text lists.

@@ -14,8 +14,9 @@ func payoutAddressCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{
 			Name: "set", Usage: "save a payout address, and optionally a threshold for automatic payouts", Args: []string{"ADDRESS"}, Changing: true,
 			Description: "IBANs and 0x addresses are validated. Example: joule withdraw address set 'DE89 3704 0044 0532 0130 00' --auto-from 1000",
-			Flags:       append(ownerFlags(), &cli.StringFlag{Name: "auto-from", Usage: "pay out a supplier's whole balance when it reaches this many `JOULE` (default: never)"}),
-			NotFound:    frame.HintAccounts, Run: setPayoutAddress,
+			Flags: append(ownerFlags(), &cli.StringFlag{Name: "auto-from", Usage: "pay out a supplier's whole balance when it reaches this many `JOULE` (default: never)"},
+				frame.YesFlag("don't ask before automatic payouts are turned off")),
+			NotFound: frame.HintAccounts, Run: setPayoutAddress,
 		}),
 		b.Command(frame.Leaf{Name: "remove", Usage: "remove the saved address and stop automatic payouts", Changing: true, Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: setPayoutAddress}),
 		b.Command(frame.Leaf{Name: "show", Usage: "show the saved address", Flags: ownerFlags(), NotFound: frame.HintAccounts, Run: showPayoutAddress}))
@@ -83,6 +84,10 @@ func setPayoutAddress(in *frame.Invocation) error {
 		if req.AutoFromNj, err = money.ParsePositive(money.Joule, "--auto-from", in.CLI.String("auto-from")); err != nil {
 			return err
 		}
+	} else if req.To != "" && of.Party == joulev1.Party_PARTY_SUPPLIER {
+		if err := confirmNoAutomaticPayouts(in, of); err != nil {
+			return err
+		}
 	}
 	req.Key = in.IdempotencyKey()
 	address, err := frame.Call(in, frame.Client.SetPayoutAddress, req)
@@ -90,6 +95,14 @@ func setPayoutAddress(in *frame.Invocation) error {
 		return err
 	}
 	return printAddress(in, address)
+}
+
+func confirmNoAutomaticPayouts(in *frame.Invocation, of *joulev1.GetPayoutAddressRequest) error {
+	old, err := frame.Call(in, frame.Client.GetPayoutAddress, of)
+	if err != nil || old.AutoFromNj == 0 {
+		return err
+	}
+	return in.ConfirmWarnings("this turns automatic payouts off; to keep them, add --auto-from " + money.Number(money.Joule, old.AutoFromNj))
 }
 
 func showPayoutAddress(in *frame.Invocation) error {

@@ -35,6 +35,7 @@ func withdrawCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{
 			Name: "request", Usage: "request a payout from a balance", Args: []string{"AMOUNT"}, Changing: true,
 			Description: "After paying, record it with `withdraw confirm`; `withdraw fail` returns the money to the balance. " +
+				"With --currency usd, a supplier sells earned JOULE at the exchange rate at which it was earned; `joule earnings` shows how much it can get. " +
 				"Example: joule withdraw request 12.5 --supplier west-dc --currency joule --to 'account 4711'",
 			Flags:    append(partyFlags(), &cli.StringFlag{Name: "to", Usage: "external `DESTINATION` (default: the saved address)"}),
 			NotFound: frame.HintAccounts, Insufficient: frame.HintAccounts, Run: requestWithdrawal,

@@ -54,14 +54,15 @@ type JobSpec struct {
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
 
-	Secrets    map[string]string // their names, by variable
-	AuthSecret string            // with the registry's login; "": none
-	Suppliers  []string          // whose hosts may run it; none: all
-	Reach      []string          // private names
-	Models     []hostapi.Model
-	ModelBytes int64         // 0: not known
-	PullLimit  time.Duration // 0: the host's default
-	KeepOutput bool          // on the servers
+	Secrets      map[string]string // their names, by variable
+	AuthSecret   string            // with the registry's login; "": none
+	Suppliers    []string          // whose hosts may run it; none: all
+	NotSuppliers []string          // whose hosts must not run it
+	Reach        []string          // private names
+	Models       []hostapi.Model
+	ModelBytes   int64         // 0: not known
+	PullLimit    time.Duration // 0: the host's default
+	KeepOutput   bool          // on the servers
 
 	GPUMemoryMiB    int      // the least of each GPU, as it is sold; 0: any
 	NetworkOptional bool     // if no host can make the bridge network, the run gets what its host gives

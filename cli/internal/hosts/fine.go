@@ -6,16 +6,13 @@ import (
 	"io"
 	"math"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
-	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/money"
 )
 
 const hintFines = "`joule fine list` lists the fines"
@@ -315,118 +312,4 @@ func listOffences(in *frame.Invocation) error {
 		err = in.Incomplete("there are more offences: --after %d shows them", resp.GetOffences()[len(resp.GetOffences())-1].GetId())
 	}
 	return err
-}
-
-func scheduleCommand(b *frame.Builder) *cli.Command {
-	return frame.Group("schedule", "manage the schedule of fines",
-		b.Command(frame.Leaf{Name: "show", Usage: "show the current schedule", Run: showSchedule}),
-		b.Command(frame.Leaf{
-			Name: "set", Usage: "publish a new schedule of fines", Changing: true,
-			Description: "Replaces the whole schedule; a reason without a rule can't be fined. " +
-				"Example: joule fine schedule set --appeal 168h --repeat 720h --day-cap 50% --rule 'host lost:share=5%,grace=2,repeat=150%,remedy=1h'",
-			Flags: []cli.Flag{
-				&cli.StringFlag{Name: "appeal", Usage: "a fine is final after this `DURATION` (required)"},
-				&cli.StringFlag{Name: "repeat", Usage: "offences within this `DURATION` count as repeats (required)"},
-				&cli.StringFlag{Name: "day-cap", Usage: "maximum `SHARE` of the required stake that can be fined in 24 hours (required)"},
-				&cli.StringSliceFlag{Name: "rule", Usage: "`REASON:share=SHARE,grace=N,repeat=SHARE,remedy=DURATION`; may be repeated"},
-			},
-			Run: setSchedule,
-		}))
-}
-
-func setSchedule(in *frame.Invocation) error {
-	s := &joulev1.FineSchedule{}
-	var err error
-	if s.AppealMs, err = in.RequiredMs("appeal", time.Millisecond); err != nil {
-		return err
-	}
-	if s.RepeatMs, err = in.RequiredMs("repeat", time.Millisecond); err != nil {
-		return err
-	}
-	text, err := in.Required("day-cap")
-	if err != nil {
-		return err
-	}
-	if s.DayCapPpm, err = money.ParsePPM("--day-cap", text); err != nil {
-		return err
-	}
-	for _, text := range ruleFlags(in) {
-		rule, err := parseRule(text)
-		if err != nil {
-			return err
-		}
-		s.Rules = append(s.Rules, rule)
-	}
-	resp, err := frame.Call(in, frame.Client.SetFineSchedule, &joulev1.SetFineScheduleRequest{Key: in.IdempotencyKey(), Schedule: s})
-	if err != nil {
-		return err
-	}
-	return in.Done(resp, 0, "schedule set: %s", render.Count(len(s.GetRules()), "rule"))
-}
-
-// ruleFlags puts the rules together again, which the flag package splits at
-// commas.
-func ruleFlags(in *frame.Invocation) []string {
-	var out []string
-	for _, part := range in.CLI.StringSlice("rule") {
-		if strings.Contains(part, ":") || len(out) == 0 {
-			out = append(out, part)
-		} else {
-			out[len(out)-1] += "," + part
-		}
-	}
-	return out
-}
-
-func parseRule(text string) (*joulev1.FineRule, error) {
-	reason, values, _ := strings.Cut(text, ":")
-	r := &joulev1.FineRule{Reason: reason, RepeatPpm: 1_000_000}
-	for value := range strings.SplitSeq(values, ",") {
-		name, v, _ := strings.Cut(value, "=")
-		var err error
-		var n uint64
-		switch name {
-		case "share":
-			r.SharePpm, err = money.ParsePPM("--rule: share", v)
-		case "grace":
-			n, err = frame.ParseUint("--rule: grace", v, 0, math.MaxUint32)
-			r.Grace = uint32(n)
-		case "repeat":
-			r.RepeatPpm, err = money.ParseFactor("--rule: repeat", v)
-		case "remedy":
-			r.RemedyMs, err = frame.ParseMs("--rule: remedy", v, 0)
-		default:
-			err = frame.Invalidf("", "--rule: must be REASON:share=SHARE,grace=N,repeat=SHARE,remedy=DURATION (got %q)", frame.Short(text))
-		}
-		if err != nil {
-			return nil, err
-		}
-	}
-	return r, nil
-}
-
-func showSchedule(in *frame.Invocation) error {
-	p, err := frame.Call(in, frame.Client.GetPolicy, &joulev1.GetPolicyRequest{})
-	if err != nil {
-		return err
-	}
-	s := p.GetFines()
-	return in.Result(s, 0, func(w io.Writer) error {
-		var f output.Fields
-		f.Add("final", "%s after it is issued or appealed", durations.Exact(s.GetAppealMs()))
-		f.Add("repeats", "within %s", durations.Exact(s.GetRepeatMs()))
-		f.Add("cap", "%s of the required stake within 24 hours", money.FormatPPM(s.GetDayCapPpm()))
-		if err := f.Write(w); err != nil {
-			return err
-		}
-		if _, err := io.WriteString(w, "\n"); err != nil {
-			return err
-		}
-		t := output.NewTable(output.Column{Title: "REASON"}, output.Column{Title: "SHARE OF REQUIRED", Align: output.Right},
-			output.Column{Title: "GRACE", Align: output.Right}, output.Column{Title: "REPEAT", Align: output.Right}, output.Column{Title: "REMEDY"})
-		for _, r := range s.GetRules() {
-			t.Row(r.GetReason(), money.FormatPPM(r.GetSharePpm()), fmt.Sprint(r.GetGrace()), money.FormatPPM(r.GetRepeatPpm()), durations.Exact(r.GetRemedyMs()))
-		}
-		return t.Write(w)
-	})
 }

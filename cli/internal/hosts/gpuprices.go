@@ -1,6 +1,7 @@
 package hosts
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -37,6 +38,18 @@ func parseGPUPrices(text string, req *joulev1.SetOfferRequest) error {
 		return frame.Invalidf("", "--gpu: %v", err)
 	}
 	return nil
+}
+
+// removedGPUPrices warns of the models that have a price of their own now, and none in a new offer.
+func removedGPUPrices(old *joulev1.GpuPrices, req *joulev1.SetOfferRequest) (warnings []string) {
+	for _, m := range old.GetModels() {
+		kept := slices.ContainsFunc(req.GetGpuPrices().GetModels(), func(p *joulev1.GpuPrice) bool { return strings.EqualFold(p.Model, m.Model) })
+		if !kept {
+			warnings = append(warnings, fmt.Sprintf("--gpu replaces all models' prices: %s then costs %s USD an hour, not %s",
+				m.Model, render.USDNumber(req.Prices.GpuNusdPerHour), render.USDNumber(m.GpuNusdPerHour)))
+		}
+	}
+	return warnings
 }
 
 // gpuPricesText follows the text of an offer's prices.

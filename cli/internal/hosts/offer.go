@@ -32,7 +32,8 @@ func offerCommand(b *frame.Builder) *cli.Command {
 		b.Command(frame.Leaf{
 			Name: "set", Usage: "set the prices of a host's future leases", Args: []string{"HOST"}, Changing: true,
 			Description: "Omitted prices keep their values; in a host's first offer they are 0 (free). Example: joule offer set dc-1 --base 0.01 --cpu 0.04 --gpu 2.50 --memory 0.005",
-			Flags:       offerFlags(), NotFound: frame.HintHosts, Run: setOffer,
+			Flags:       append(offerFlags(), frame.YesFlag("don't ask before --gpu removes models' prices")),
+			NotFound:    frame.HintHosts, Run: setOffer,
 		}), suggestOfferCommand(b))
 }
 
@@ -134,7 +135,7 @@ func completeOffer(in *frame.Invocation, req *joulev1.SetOfferRequest) (dimensio
 	if !in.CLI.IsSet("standby") {
 		req.StandbyPercent = old.GetStandbyPercent()
 	}
-	return offer, nil
+	return offer, in.ConfirmWarnings(removedGPUPrices(old.GetGpuPrices(), req)...)
 }
 
 // checkExtraPrices reads an offer with extra prices or GPU models back, because an older server ignores

@@ -105,6 +105,9 @@ func showSupplier(in *frame.Invocation) error {
 		s := resp.GetStake()
 		var f output.Fields
 		f.Add("supplier", "%s", resp.GetSupplier())
+		if resp.GetSuspended() {
+			f.Add("state", "SUSPENDED by an operator: no new leases and no payouts")
+		}
 		f.Add("balance", "%s", render.Amount(render.Joule, resp.GetBalanceNj()))
 		if n := resp.GetOwedNusd(); n != 0 {
 			f.Add("owed", "%s", render.OwedWords(n, resp.GetOwedWaitsFor()))

@@ -40,13 +40,14 @@ type Spec struct {
 	MaxStandbyHourly string
 	StrictCap        bool // MaxHourly also limits what the task's usage costs
 
-	Secrets    map[string]string // their names, by variable
-	AuthSecret string            // the secret with the registry's login
-	Suppliers  []string          // whose hosts may run the task
-	Location   nomad.Location
-	Reach      []string // private names
-	Models     []hostapi.Model
-	CacheBytes int64 // of image and models, which a host's cache must hold
+	Secrets      map[string]string // their names, by variable
+	AuthSecret   string            // the secret with the registry's login
+	Suppliers    []string          // whose hosts may run the task
+	NotSuppliers []string          // whose hosts must not run it
+	Location     nomad.Location
+	Reach        []string // private names
+	Models       []hostapi.Model
+	CacheBytes   int64 // of image and models, which a host's cache must hold
 
 	Service    *Service
 	RequireKey bool // the service's users need an API key
@@ -139,6 +140,9 @@ func (s *Spec) HostConstraints() (out []*api.Constraint) {
 	}
 	if len(s.Suppliers) > 0 {
 		out = append(out, Require("supplier", api.ConstraintSetContainsAny, strings.Join(s.Suppliers, ",")))
+	}
+	for _, supplier := range s.NotSuppliers {
+		out = append(out, Require("supplier", "!=", supplier))
 	}
 	if s.Network == "host" {
 		out = append(out, Require("host_network", "=", "true"))

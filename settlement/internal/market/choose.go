@@ -66,7 +66,7 @@ func (c *chooser) best() (best *Quote) {
 		if c.full[q] || c.unusedOnly && c.onHost[q.Node.Host] > 0 {
 			continue
 		}
-		crowding := []int{min(len(q.Demoted), 1), c.ofSupplier[q.Node.Supplier], c.onHost[q.Node.Host]}
+		crowding := []int{q.tier(), c.ofSupplier[q.Node.Supplier], c.onHost[q.Node.Host]}
 		if slices.Max(crowding) == 0 {
 			return q
 		}

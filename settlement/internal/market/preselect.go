@@ -67,7 +67,7 @@ func (m *Market) priceRowOf(l *ledger.Ledger, node *nomad.Node) priceRow {
 	host, _ := l.Host(node.Host)
 	record, _ := l.HostRecord(host.ID)
 	row := priceRow{host: node.Host, prices: host.Offer.With(host.ExtraOffer), standbyShare: float64(host.StandbyPercent) / 100}
-	if !host.HasOffer || host.Retired || record.Quarantine == ledger.Quarantined || !m.Online(host.ID) {
+	if !host.HasOffer || host.Retired || record.Quarantine == ledger.Quarantined || l.Suspended(host.Supplier) || !m.Online(host.ID) {
 		row.penalty = math.Inf(1)
 		return row
 	}

@@ -19,7 +19,19 @@ type Quote struct {
 
 	*Details // nil in a ranking for placement
 
-	hostID ledger.HostID
+	hostID    ledger.HostID
+	convicted bool // it ranks even after other demoted hosts
+}
+
+// tier orders quotes before their costs do.
+func (q *Quote) tier() int {
+	switch {
+	case q.convicted:
+		return 2
+	case q.Demoted != "":
+		return 1
+	}
+	return 0
 }
 
 // Details explain a quote.
@@ -52,6 +64,7 @@ func (q *Quote) Measured() bool { return q.Record.MeasuredAt != 0 }
 const (
 	whyOffline     = "offline"
 	whyQuarantined = "in quarantine"
+	whySuspended   = "of a suspended supplier"
 	whyNoLease     = "without prices or stake"
 	whyUnproved    = "that haven't proved so much memory"
 	whyAboveCap    = "more expensive than the job's price cap"
@@ -175,7 +188,7 @@ func (r *Ranking) add(q *Quote, whyNot string) {
 }
 
 func compareQuotes(a, b *Quote) int {
-	if order := cmp.Compare(min(len(a.Demoted), 1), min(len(b.Demoted), 1)); order != 0 {
+	if order := cmp.Compare(a.tier(), b.tier()); order != 0 {
 		return order
 	}
 	if order := cmp.Compare(a.Cost, b.Cost); order != 0 {
@@ -199,6 +212,8 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	switch {
 	case q.Record.Quarantine == ledger.Quarantined:
 		return whyQuarantined
+	case l.Suspended(q.Host.Supplier):
+		return whySuspended
 	case !q.Host.HasOffer || q.Host.Retired || !l.StakeCovers(&q.Host, lease):
 		return whyNoLease
 	case !r.Online(q.Host.ID):
@@ -217,6 +232,9 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 	q.Penalty, q.Unproved = r.penalty(q.Node, &q.Record, l.Now())
 	if q.Record.Quarantine == ledger.OnTrial {
 		q.Demoted = "it is on trial after a quarantine"
+	}
+	if l.Now() < l.ConvictedUntil(q.Host.Supplier) {
+		q.Demoted, q.convicted = "its supplier was fined for wrong results", true
 	}
 	q.reckon(need)
 	return ""

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -134,4 +135,58 @@ func listNodes(t *testing.T, stubs []*api.NodeListStub) (nodes []*nomad.Node) {
 		nodes = append(nodes, node)
 	}
 	return nodes
+}
+
+func TestF7_ACheatRanksLastWhateverItsPrice(t *testing.T) {
+	l, now := ledger.New(), ledger.Time(1)
+	apply := func(cmd ledger.Command) {
+		t.Helper()
+		env := &ledger.Envelope{Command: cmd}
+		if ledgertest.Keyed(cmd) {
+			env.Key = rand.Text()
+		}
+		if res := l.Apply(now, env); res.Err() != nil {
+			t.Fatalf("%T: %v", cmd, res.Err())
+		}
+	}
+	apply(ledger.RevisionLast.Command())
+	apply(&ledger.SetRate{NUSDPerJoule: 1e9})
+	apply(&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD})
+	apply(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"})
+	var stubs []*api.NodeListStub
+	for name, price := range map[string]ledger.NUSD{"cheat": 1e6, "honest": 1e9, "suspended": 1e6} {
+		apply(&ledger.CreateSupplier{Name: name})
+		apply(&ledger.EnrollHost{Name: name, Supplier: name, Class: ledger.ClassCrowd, PublicKey: sha256.Sum256([]byte(name))})
+		apply(&ledger.SetOffer{Host: name, Prices: ledger.Prices{Base: price}})
+		stubs = append(stubs, nodeStub(name))
+	}
+	want := func(order string) {
+		t.Helper()
+		job := newJob()
+		need, _ := nomad.NeedOf(job, job.TaskGroups[0])
+		ranker := Ranker{Ledger: replica{l}, Online: func(ledger.HostID) bool { return true }}
+		ranking, err := ranker.Rank(need, listNodes(t, stubs), "acme")
+		var got []string
+		for _, q := range ranking.Quotes {
+			got = append(got, q.Host.Name)
+		}
+		if err != nil || strings.Join(got, " ") != order {
+			t.Errorf("got %q, %v, want %q", got, err, order)
+		}
+	}
+	apply(&ledger.SuspendSupplier{Supplier: "suspended", Why: "w"})
+	apply(&ledger.OpenLease{Host: "cheat", Namespace: "acme", Job: "j", Group: "g", Task: "t", Alloc: "a", Invocation: "i"})
+	apply(&ledger.ReportLease{Lease: 1, Customer: "acme", Why: "zeros"})
+	report, _ := l.Fine(1)
+	apply(&ledger.ProposeFine{FineCase: report.Case, Operator: "ann", Why: "repeated"})
+	apply(&ledger.ApproveFine{Fine: 1, Operator: "bob"})
+	want("cheat honest") // it can still appeal
+
+	const day = 86_400_000
+	now += 8 * day
+	apply(&ledger.Tick{})
+	want("honest cheat")
+	now += 90 * day
+	apply(&ledger.Tick{})
+	want("cheat honest")
 }

@@ -73,7 +73,7 @@ func (s *Sealer) transfer(e *ledger.Entry) {
 func describe(t *ledger.Transfer) string {
 	text := word(t.Reason, "deposit", "withdraw", "mint", "hold", "release", "charge", "pay", "fee", "accrue", "convert",
 		"withdraw-request", "withdraw-return", "correct", "bond", "unbond", "unbonded", "fine", "fine-return", "remedy", "forfeit", "buy-stake",
-		"debt", "repay", "write-off", "credit-line")
+		"debt", "repay", "write-off", "credit-line", "sell", "sell-return")
 	text += " " + receipt.Escape(t.Ref, textMax)
 	if t.Lease != 0 {
 		text += fmt.Sprint(" L", t.Lease)

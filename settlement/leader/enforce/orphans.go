@@ -2,6 +2,7 @@ package enforce
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -19,7 +20,9 @@ const (
 	forgottenGrace = 10 * time.Minute
 	// askAgain is the time between two questions about a task that Nomad still wants, such as a poststop task.
 	askAgain = time.Minute
-	// connectedWithin is how lately a host must have sent a heartbeat. The leases of other hosts are lostHosts' work.
+	// unreachableGrace is how much longer a task is paid whose host may not have heard of its stop.
+	unreachableGrace = 2 * time.Minute
+	// connectedWithin is how lately a host must have sent this server a heartbeat.
 	connectedWithin = 5 * time.Second
 )
 
@@ -35,8 +38,11 @@ type Wants interface {
 	Unwanted(ctx context.Context, allocID, task string) (_ nomad.StopTime, unwanted bool, _ error)
 }
 
-// Orphans closes the leases of tasks that outlive their allocations on connected hosts (rule U11). Their
-// Nomad client may be dead, or their supplier may want more pay. A closed lease makes hostd stop its task.
+// Orphans ends the pay of tasks that outlive their allocations (rule U11). Their Nomad client may be dead,
+// or their supplier may want more pay.
+//
+// Each such lease gets a deadline in the ledger, which holds whenever and wherever its host reports. The
+// lease stays open until the host has had time to hand in its records. Closing it makes hostd stop the task.
 type Orphans struct {
 	Node   Node
 	Mirror Mirror
@@ -47,9 +53,30 @@ type Orphans struct {
 
 // orphan is an open lease whose allocation doesn't run.
 type orphan struct {
-	since   time.Time // it was first seen so, plus the time for which its host was unreachable
+	since   time.Time // it was first seen so
+	billed  uint64    // its milliseconds by then
 	nextAsk time.Time
-	away    time.Time // of the last round, if its host was unreachable then
+	limit   time.Duration // its time to stop; 0: Nomad wasn't asked yet
+
+	seen         time.Time // in the last round
+	connected    bool      // its host was then
+	connectedFor time.Duration
+}
+
+func newOrphan(lease *ledger.Lease, askIn time.Duration) orphan {
+	return orphan{since: time.Now(), billed: billedMs(lease), nextAsk: time.Now().Add(askIn), seen: time.Now()}
+}
+
+func billedMs(lease *ledger.Lease) uint64 { return lease.Billed.WallMs + lease.Standby.WallMs }
+
+// used returns how much of its time to stop the task has had. A connected host may be handing in old
+// records, so its connection counts. For any other host, the time that was billed counts.
+func (s *orphan) used(lease *ledger.Lease) time.Duration {
+	if s.connected {
+		return s.connectedFor
+	}
+	billed := time.Duration(billedMs(lease)-s.billed) * time.Millisecond
+	return max(s.connectedFor, min(billed, time.Since(s.since)))
 }
 
 // Run is a duty of the leader.
@@ -70,31 +97,32 @@ func (o *Orphans) Run(ctx context.Context) {
 }
 
 // round returns the orphans that remain. Without a current view of Nomad it forgets them all, so
-// that hosts get their whole time after an outage.
+// that no lease is closed before its host has had its whole time after an outage.
 func (o *Orphans) round(ctx context.Context, known map[ledger.LeaseID]orphan) (map[ledger.LeaseID]orphan, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := o.Mirror.SyncIfOlder(ctx, orphansEvery); err != nil {
 		return nil, err
 	}
-	leases, err := o.candidates(ctx)
+	leases, revived, err := o.candidates(ctx)
 	if err != nil {
 		return nil, err
+	}
+	for _, id := range revived {
+		err = errors.Join(err, o.setDeadline(ctx, id, 0))
 	}
 	remaining := map[ledger.LeaseID]orphan{}
 	for i := range leases {
 		lease := &leases[i]
 		state, seen := known[lease.ID]
 		if !seen {
-			state = orphan{since: time.Now(), nextAsk: time.Now().Add(orphanMargin)}
+			state = newOrphan(lease, orphanMargin)
 		}
-		if !state.away.IsZero() { // its time stood still, but a host can't start it again by missing heartbeats
-			pause := time.Since(state.away)
-			state = orphan{since: state.since.Add(pause), nextAsk: state.nextAsk.Add(pause)}
+		if state.connected {
+			state.connectedFor += time.Since(state.seen)
 		}
-		if !o.isConnected(lease.Host) {
-			state.away = time.Now()
-		} else if !time.Now().Before(state.nextAsk) {
+		state.seen, state.connected = time.Now(), o.isConnected(lease.Host)
+		if !time.Now().Before(state.nextAsk) && state.used(lease) >= state.limit {
 			err = errors.Join(err, o.judge(ctx, lease, &state))
 		}
 		remaining[lease.ID] = state
@@ -102,8 +130,9 @@ func (o *Orphans) round(ctx context.Context, known map[ledger.LeaseID]orphan) (m
 	return remaining, err
 }
 
-// candidates returns the open leases whose allocations don't run.
-func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, err error) {
+// candidates returns the open leases whose allocations don't run. revived are those with a deadline whose
+// allocations run again, as after a restore of Nomad.
+func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, revived []ledger.LeaseID, err error) {
 	var part []ledger.Lease
 	for id, more := ledger.LeaseID(0), true; more && err == nil; {
 		part = part[:0]
@@ -121,10 +150,12 @@ func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, err err
 		for i := range part {
 			if !o.Mirror.Runs(part[i].Alloc) {
 				found = append(found, part[i])
+			} else if part[i].Deadline != 0 {
+				revived = append(revived, part[i].ID)
 			}
 		}
 	}
-	return found, err
+	return found, revived, err
 }
 
 func (o *Orphans) isConnected(host ledger.HostID) bool {
@@ -132,29 +163,54 @@ func (o *Orphans) isConnected(host ledger.HostID) bool {
 	return ever && silent < connectedWithin
 }
 
-// judge asks Nomad, and closes the lease if its task has had its time to stop.
+// judge asks Nomad. It closes the lease if its task has had its time to stop, and otherwise sets its deadline.
 func (o *Orphans) judge(ctx context.Context, lease *ledger.Lease, state *orphan) error {
 	stop, unwanted, err := o.Nomad.Unwanted(ctx, lease.Alloc, lease.Task)
 	limit := stop.Stopping + orphanMargin
+	mayLackHandover := false // an earlier leader may have set the deadline before there was a successor
 	switch {
 	case errors.Is(err, nomad.ErrNoAllocation):
 		limit = forgottenGrace
 	case err != nil:
 		return err
 	case !unwanted:
-		*state = orphan{since: time.Now(), nextAsk: time.Now().Add(askAgain)}
+		*state = newOrphan(lease, askAgain)
+		if lease.Deadline != 0 {
+			return o.setDeadline(ctx, lease.ID, 0)
+		}
 		return nil
 	case lease.Slot != 0 && o.Mirror.HasSuccessor(lease.Alloc):
 		limit += stop.Handover
+		mayLackHandover = state.limit == 0 && ledger.Time(time.Now().UnixMilli()) < lease.Deadline
 	}
-	if due := state.since.Add(limit); time.Now().Before(due) {
-		state.nextAsk = due
-		return nil
+	if state.used(lease) >= limit {
+		return o.close(ctx, lease)
 	}
+	gotMoreTime := state.limit != 0 && limit > state.limit
+	if lease.Deadline == 0 || gotMoreTime || mayLackHandover {
+		left := max(limit+unreachableGrace-time.Since(state.since), time.Millisecond)
+		if err := o.setDeadline(ctx, lease.ID, left); err != nil {
+			state.nextAsk = time.Now().Add(orphanMargin)
+			return err
+		}
+	}
+	state.limit = limit
+	return nil
+}
+
+// setDeadline ends a lease's paid time after so long, or lifts its deadline for 0.
+func (o *Orphans) setDeadline(ctx context.Context, id ledger.LeaseID, left time.Duration) error {
+	return o.submit(ctx, rand.Text(), &ledger.SetLeaseDeadline{Lease: id, Ms: uint64(left.Milliseconds())})
+}
+
+func (o *Orphans) close(ctx context.Context, lease *ledger.Lease) error {
 	o.Log.WarnContext(ctx, "a task has outlived its allocation: its lease is closed", "lease", lease.ID, "allocation", lease.Alloc)
-	closing := &ledger.CloseLease{Lease: lease.ID, Reason: ledger.CloseOperator}
-	res, err := o.Node.Submit(ctx, ledger.Envelope{Key: fmt.Sprintf("enforce/close/%d", lease.ID), Command: closing})
-	if err != nil || res.Code == ledger.CodeClosed { // it has ended meanwhile
+	return o.submit(ctx, fmt.Sprintf("enforce/close/%d", lease.ID), &ledger.CloseLease{Lease: lease.ID, Reason: ledger.CloseOperator})
+}
+
+func (o *Orphans) submit(ctx context.Context, key string, cmd ledger.Command) error {
+	res, err := o.Node.Submit(ctx, ledger.Envelope{Key: key, Command: cmd})
+	if err != nil || res.Code == ledger.CodeClosed { // the lease has ended meanwhile
 		return err
 	}
 	return res.Err()

@@ -22,6 +22,7 @@ type orphanWorld struct {
 	successor, stutters     bool
 	slots                   uint16
 	hostBack, nomadBack     time.Duration
+	runsAgain               time.Duration // 0: never
 	closedAt                time.Duration
 }
 
@@ -43,7 +44,9 @@ func (w *orphanWorld) SyncIfOlder(context.Context, time.Duration) error {
 	return nil
 }
 
-func (w *orphanWorld) Runs(string) bool { return w.runs }
+func (w *orphanWorld) Runs(string) bool {
+	return w.runs || w.runsAgain != 0 && time.Since(w.began) >= w.runsAgain
+}
 
 func (w *orphanWorld) HasSuccessor(string) bool { return w.successor }
 
@@ -115,6 +118,31 @@ func TestU11_ATaskIsNotPaidLongAfterItsAllocation(t *testing.T) {
 				}
 				if w.ledger.OffenceCount() > 0 {
 					t.Error("the supplier is blamed")
+				}
+			})
+		})
+	}
+}
+
+func TestU11_AnUnreachableHostsLeaseGetsADeadline(t *testing.T) {
+	for name, tc := range map[string]struct {
+		world orphanWorld
+		want  time.Duration // 0: none
+	}{
+		"it should have stopped":        {orphanWorld{}, time.Minute + orphanMargin + unreachableGrace},
+		"Nomad has lost its allocation": {orphanWorld{forgotten: true}, forgottenGrace + unreachableGrace},
+		"it is a poststop task":         {orphanWorld{wanted: true}, 0},
+		"its allocation runs again":     {orphanWorld{forgotten: true, runsAgain: time.Hour}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &tc.world
+				w.hostBack = 48 * time.Hour
+				w.runForADay(t)
+				lease, _ := w.ledger.Lease(1)
+				got := max(0, time.Duration(lease.Deadline-lease.Opened)*time.Millisecond)
+				if got < tc.want || got > tc.want+orphansEvery || w.closedAt != 0 {
+					t.Errorf("the lease is paid for %s, want %s; it was closed after %s, want it open for its host's records", got, tc.want, w.closedAt)
 				}
 			})
 		})

@@ -110,7 +110,7 @@ func (f *filler) fill(v reflect.Value) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			// A record's form is no value of its own.
-			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" && !addedLater(field) && (field.Name != "Extra" || v.Type() != reflect.TypeFor[ledger.Record]()) {
+			if field := v.Type().Field(i); field.IsExported() && field.Name != "Compact" && !addedLater(v.Type(), field) && (field.Name != "Extra" || v.Type() != reflect.TypeFor[ledger.Record]()) {
 				f.fill(v.Field(i))
 			}
 		}
@@ -127,8 +127,9 @@ func (f *filler) fill(v reflect.Value) {
 }
 
 // addedLater reports whether a row got a field after its form was pinned. Filling it would change the values of later rows.
-func addedLater(field reflect.StructField) bool {
-	return field.Type == reflect.TypeFor[ledger.Report]() || field.Type == reflect.TypeFor[ledger.LeaseCap]()
+func addedLater(row reflect.Type, field reflect.StructField) bool {
+	isOfHold := row == reflect.TypeFor[ledger.EarningsHold]() && (field.Name == "Unconverted" || field.Name == "Dollars")
+	return isOfHold || field.Type == reflect.TypeFor[ledger.Report]() || field.Type == reflect.TypeFor[ledger.LeaseCap]()
 }
 
 func (f *filler) number(counted uint64) uint64 {

@@ -85,7 +85,9 @@ func (s Spec) Setup() iter.Seq[ledger.Envelope] {
 			n++
 			return yield(ledger.Envelope{Key: fmt.Sprintf("setup-%d", n), Command: cmd})
 		}
-		ok := do(&ledger.SetRate{NUSDPerJoule: Rate}) &&
+		ok := yield(ledger.Envelope{Command: ledger.RevisionLast.Command()}) &&
+			do(&ledger.SetDollarPayouts{On: true}) && // each charge then also adds to a claim
+			do(&ledger.SetRate{NUSDPerJoule: Rate}) &&
 			do(&ledger.SetPolicy{FeePPM: FeePPM, SliceMs: SliceMs}) &&
 			do(&ledger.Mint{Amount: Minted, Ref: "benchmark"})
 		for i := 1; ok && i <= s.Suppliers; i++ {

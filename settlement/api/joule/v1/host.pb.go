@@ -419,8 +419,10 @@ type OpenLeaseResponse struct {
 	Rollout   *Rollout               `protobuf:"bytes,8,opt,name=rollout,proto3" json:"rollout,omitempty"`     // of a pool's member
 	// What the lease's cap leaves for CPU time, traffic and disk. Usage beyond it isn't paid. Absent: no cap.
 	AllowanceNusdPerHour *int64 `protobuf:"varint,9,opt,name=allowance_nusd_per_hour,json=allowanceNusdPerHour,proto3,oneof" json:"allowance_nusd_per_hour,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The same for time on standby, with usage counted at the full prices. Absent: as for active time.
+	StandbyAllowanceNusdPerHour *int64 `protobuf:"varint,10,opt,name=standby_allowance_nusd_per_hour,json=standbyAllowanceNusdPerHour,proto3,oneof" json:"standby_allowance_nusd_per_hour,omitempty"`
+	unknownFields               protoimpl.UnknownFields
+	sizeCache                   protoimpl.SizeCache
 }
 
 func (x *OpenLeaseResponse) Reset() {
@@ -512,6 +514,13 @@ func (x *OpenLeaseResponse) GetRollout() *Rollout {
 func (x *OpenLeaseResponse) GetAllowanceNusdPerHour() int64 {
 	if x != nil && x.AllowanceNusdPerHour != nil {
 		return *x.AllowanceNusdPerHour
+	}
+	return 0
+}
+
+func (x *OpenLeaseResponse) GetStandbyAllowanceNusdPerHour() int64 {
+	if x != nil && x.StandbyAllowanceNusdPerHour != nil {
+		return *x.StandbyAllowanceNusdPerHour
 	}
 	return 0
 }
@@ -2623,7 +2632,7 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x04task\x18\x03 \x01(\tR\x04task\x12\x1e\n" +
 	"\n" +
 	"invocation\x18\x04 \x01(\tR\n" +
-	"invocation\"\xe9\x02\n" +
+	"invocation\"\xd8\x03\n" +
 	"\x11OpenLeaseResponse\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\x12\x17\n" +
@@ -2633,8 +2642,11 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\tresources\x18\x06 \x01(\v2\x13.joule.v1.ResourcesR\tresources\x12\x14\n" +
 	"\x05notes\x18\a \x03(\tR\x05notes\x12+\n" +
 	"\arollout\x18\b \x01(\v2\x11.joule.v1.RolloutR\arollout\x12:\n" +
-	"\x17allowance_nusd_per_hour\x18\t \x01(\x03H\x00R\x14allowanceNusdPerHour\x88\x01\x01B\x1a\n" +
-	"\x18_allowance_nusd_per_hour\"\xca\x01\n" +
+	"\x17allowance_nusd_per_hour\x18\t \x01(\x03H\x00R\x14allowanceNusdPerHour\x88\x01\x01\x12I\n" +
+	"\x1fstandby_allowance_nusd_per_hour\x18\n" +
+	" \x01(\x03H\x01R\x1bstandbyAllowanceNusdPerHour\x88\x01\x01B\x1a\n" +
+	"\x18_allowance_nusd_per_hourB\"\n" +
+	" _standby_allowance_nusd_per_hour\"\xca\x01\n" +
 	"\aRollout\x12\x1f\n" +
 	"\vawait_ready\x18\x01 \x01(\bR\n" +
 	"awaitReady\x12$\n" +

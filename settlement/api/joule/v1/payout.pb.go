@@ -395,6 +395,7 @@ type SupplierFunds struct {
 	UnbondingNj   int64                  `protobuf:"varint,6,opt,name=unbonding_nj,json=unbondingNj,proto3" json:"unbonding_nj,omitempty"`
 	HeldNj        int64                  `protobuf:"varint,7,opt,name=held_nj,json=heldNj,proto3" json:"held_nj,omitempty"` // in the balance, but not payable: the holds, less what the stake covers
 	Holds         []*EarningsHold        `protobuf:"bytes,8,rep,name=holds,proto3" json:"holds,omitempty"`
+	Dollars       *DollarFunds           `protobuf:"bytes,9,opt,name=dollars,proto3,oneof" json:"dollars,omitempty"` // absent: payouts in USD are off, and the supplier has no claim
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -485,6 +486,223 @@ func (x *SupplierFunds) GetHolds() []*EarningsHold {
 	return nil
 }
 
+func (x *SupplierFunds) GetDollars() *DollarFunds {
+	if x != nil {
+		return x.Dollars
+	}
+	return nil
+}
+
+// DollarFunds is what a supplier can get in USD instead. It sells JOULE at the exchange rate at which it was earned.
+type DollarFunds struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	PayableNusd   int64                  `protobuf:"varint,1,opt,name=payable_nusd,json=payableNusd,proto3" json:"payable_nusd,omitempty"`
+	ClaimNusd     int64                  `protobuf:"varint,2,opt,name=claim_nusd,json=claimNusd,proto3" json:"claim_nusd,omitempty"`             // for all the JOULE that it can sell, also if that is held or at stake
+	ClaimNj       int64                  `protobuf:"varint,3,opt,name=claim_nj,json=claimNj,proto3" json:"claim_nj,omitempty"`                   // that JOULE
+	RequestedNusd int64                  `protobuf:"varint,4,opt,name=requested_nusd,json=requestedNusd,proto3" json:"requested_nusd,omitempty"` // in withdrawals that haven't ended
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DollarFunds) Reset() {
+	*x = DollarFunds{}
+	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DollarFunds) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DollarFunds) ProtoMessage() {}
+
+func (x *DollarFunds) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DollarFunds.ProtoReflect.Descriptor instead.
+func (*DollarFunds) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *DollarFunds) GetPayableNusd() int64 {
+	if x != nil {
+		return x.PayableNusd
+	}
+	return 0
+}
+
+func (x *DollarFunds) GetClaimNusd() int64 {
+	if x != nil {
+		return x.ClaimNusd
+	}
+	return 0
+}
+
+func (x *DollarFunds) GetClaimNj() int64 {
+	if x != nil {
+		return x.ClaimNj
+	}
+	return 0
+}
+
+func (x *DollarFunds) GetRequestedNusd() int64 {
+	if x != nil {
+		return x.RequestedNusd
+	}
+	return 0
+}
+
+// DollarPayouts says whether suppliers can sell their earnings for USD.
+type DollarPayouts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	On            bool                   `protobuf:"varint,1,opt,name=on,proto3" json:"on,omitempty"`                                            // for new earnings; existing claims stay
+	ClaimedNusd   *int64                 `protobuf:"varint,2,opt,name=claimed_nusd,json=claimedNusd,proto3,oneof" json:"claimed_nusd,omitempty"` // by all suppliers, which the treasury must keep; not for customers and suppliers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DollarPayouts) Reset() {
+	*x = DollarPayouts{}
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DollarPayouts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DollarPayouts) ProtoMessage() {}
+
+func (x *DollarPayouts) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DollarPayouts.ProtoReflect.Descriptor instead.
+func (*DollarPayouts) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *DollarPayouts) GetOn() bool {
+	if x != nil {
+		return x.On
+	}
+	return false
+}
+
+func (x *DollarPayouts) GetClaimedNusd() int64 {
+	if x != nil && x.ClaimedNusd != nil {
+		return *x.ClaimedNusd
+	}
+	return 0
+}
+
+type SetDollarPayoutsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	On            bool                   `protobuf:"varint,2,opt,name=on,proto3" json:"on,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetDollarPayoutsRequest) Reset() {
+	*x = SetDollarPayoutsRequest{}
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetDollarPayoutsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetDollarPayoutsRequest) ProtoMessage() {}
+
+func (x *SetDollarPayoutsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetDollarPayoutsRequest.ProtoReflect.Descriptor instead.
+func (*SetDollarPayoutsRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SetDollarPayoutsRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SetDollarPayoutsRequest) GetOn() bool {
+	if x != nil {
+		return x.On
+	}
+	return false
+}
+
+type SetDollarPayoutsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetDollarPayoutsResponse) Reset() {
+	*x = SetDollarPayoutsResponse{}
+	mi := &file_joule_v1_payout_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetDollarPayoutsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetDollarPayoutsResponse) ProtoMessage() {}
+
+func (x *SetDollarPayoutsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_payout_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetDollarPayoutsResponse.ProtoReflect.Descriptor instead.
+func (*SetDollarPayoutsResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{10}
+}
+
 // EarningsHold is what a supplier has earned from a customer's money that can be or was taken back.
 type EarningsHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -499,7 +717,7 @@ type EarningsHold struct {
 
 func (x *EarningsHold) Reset() {
 	*x = EarningsHold{}
-	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	mi := &file_joule_v1_payout_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +729,7 @@ func (x *EarningsHold) String() string {
 func (*EarningsHold) ProtoMessage() {}
 
 func (x *EarningsHold) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[7]
+	mi := &file_joule_v1_payout_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +742,7 @@ func (x *EarningsHold) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarningsHold.ProtoReflect.Descriptor instead.
 func (*EarningsHold) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EarningsHold) GetCustomer() string {
@@ -574,7 +792,7 @@ type Earnings struct {
 
 func (x *Earnings) Reset() {
 	*x = Earnings{}
-	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	mi := &file_joule_v1_payout_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -586,7 +804,7 @@ func (x *Earnings) String() string {
 func (*Earnings) ProtoMessage() {}
 
 func (x *Earnings) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[8]
+	mi := &file_joule_v1_payout_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -599,7 +817,7 @@ func (x *Earnings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Earnings.ProtoReflect.Descriptor instead.
 func (*Earnings) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Earnings) GetRows() []*ReportRow {
@@ -634,7 +852,7 @@ type ConfirmRecoveryRequest struct {
 
 func (x *ConfirmRecoveryRequest) Reset() {
 	*x = ConfirmRecoveryRequest{}
-	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	mi := &file_joule_v1_payout_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -646,7 +864,7 @@ func (x *ConfirmRecoveryRequest) String() string {
 func (*ConfirmRecoveryRequest) ProtoMessage() {}
 
 func (x *ConfirmRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[9]
+	mi := &file_joule_v1_payout_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -659,7 +877,7 @@ func (x *ConfirmRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ConfirmRecoveryRequest) GetKey() string {
@@ -684,7 +902,7 @@ type ConfirmRecoveryResponse struct {
 
 func (x *ConfirmRecoveryResponse) Reset() {
 	*x = ConfirmRecoveryResponse{}
-	mi := &file_joule_v1_payout_proto_msgTypes[10]
+	mi := &file_joule_v1_payout_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +914,7 @@ func (x *ConfirmRecoveryResponse) String() string {
 func (*ConfirmRecoveryResponse) ProtoMessage() {}
 
 func (x *ConfirmRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_payout_proto_msgTypes[10]
+	mi := &file_joule_v1_payout_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +927,7 @@ func (x *ConfirmRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_payout_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_payout_proto_rawDescGZIP(), []int{14}
 }
 
 var File_joule_v1_payout_proto protoreflect.FileDescriptor
@@ -743,7 +961,7 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12#\n" +
 	"\rwithdrawal_id\x18\x02 \x01(\rR\fwithdrawalId\"5\n" +
 	"\x17GetSupplierFundsRequest\x12\x1a\n" +
-	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\x90\x02\n" +
+	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\xd2\x02\n" +
 	"\rSupplierFunds\x12\x1d\n" +
 	"\n" +
 	"payable_nj\x18\x01 \x01(\x03R\tpayableNj\x12!\n" +
@@ -753,7 +971,24 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\tbonded_nj\x18\x05 \x01(\x03R\bbondedNj\x12!\n" +
 	"\funbonding_nj\x18\x06 \x01(\x03R\vunbondingNj\x12\x17\n" +
 	"\aheld_nj\x18\a \x01(\x03R\x06heldNj\x12,\n" +
-	"\x05holds\x18\b \x03(\v2\x16.joule.v1.EarningsHoldR\x05holds\"\xac\x01\n" +
+	"\x05holds\x18\b \x03(\v2\x16.joule.v1.EarningsHoldR\x05holds\x124\n" +
+	"\adollars\x18\t \x01(\v2\x15.joule.v1.DollarFundsH\x00R\adollars\x88\x01\x01B\n" +
+	"\n" +
+	"\b_dollars\"\x91\x01\n" +
+	"\vDollarFunds\x12!\n" +
+	"\fpayable_nusd\x18\x01 \x01(\x03R\vpayableNusd\x12\x1d\n" +
+	"\n" +
+	"claim_nusd\x18\x02 \x01(\x03R\tclaimNusd\x12\x19\n" +
+	"\bclaim_nj\x18\x03 \x01(\x03R\aclaimNj\x12%\n" +
+	"\x0erequested_nusd\x18\x04 \x01(\x03R\rrequestedNusd\"X\n" +
+	"\rDollarPayouts\x12\x0e\n" +
+	"\x02on\x18\x01 \x01(\bR\x02on\x12&\n" +
+	"\fclaimed_nusd\x18\x02 \x01(\x03H\x00R\vclaimedNusd\x88\x01\x01B\x0f\n" +
+	"\r_claimed_nusd\";\n" +
+	"\x17SetDollarPayoutsRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x0e\n" +
+	"\x02on\x18\x02 \x01(\bR\x02on\"\x1a\n" +
+	"\x18SetDollarPayoutsResponse\"\xac\x01\n" +
 	"\fEarningsHold\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x1b\n" +
 	"\tamount_nj\x18\x02 \x01(\x03R\bamountNj\x12\x16\n" +
@@ -782,38 +1017,43 @@ func file_joule_v1_payout_proto_rawDescGZIP() []byte {
 	return file_joule_v1_payout_proto_rawDescData
 }
 
-var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_joule_v1_payout_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_joule_v1_payout_proto_goTypes = []any{
-	(*PayoutAddress)(nil),           // 0: joule.v1.PayoutAddress
-	(*SetPayoutAddressRequest)(nil), // 1: joule.v1.SetPayoutAddressRequest
-	(*GetPayoutAddressRequest)(nil), // 2: joule.v1.GetPayoutAddressRequest
-	(*ClaimWithdrawalRequest)(nil),  // 3: joule.v1.ClaimWithdrawalRequest
-	(*CancelWithdrawalRequest)(nil), // 4: joule.v1.CancelWithdrawalRequest
-	(*GetSupplierFundsRequest)(nil), // 5: joule.v1.GetSupplierFundsRequest
-	(*SupplierFunds)(nil),           // 6: joule.v1.SupplierFunds
-	(*EarningsHold)(nil),            // 7: joule.v1.EarningsHold
-	(*Earnings)(nil),                // 8: joule.v1.Earnings
-	(*ConfirmRecoveryRequest)(nil),  // 9: joule.v1.ConfirmRecoveryRequest
-	(*ConfirmRecoveryResponse)(nil), // 10: joule.v1.ConfirmRecoveryResponse
-	(Party)(0),                      // 11: joule.v1.Party
-	(Currency)(0),                   // 12: joule.v1.Currency
-	(*ReportRow)(nil),               // 13: joule.v1.ReportRow
-	(*ReportSums)(nil),              // 14: joule.v1.ReportSums
+	(*PayoutAddress)(nil),            // 0: joule.v1.PayoutAddress
+	(*SetPayoutAddressRequest)(nil),  // 1: joule.v1.SetPayoutAddressRequest
+	(*GetPayoutAddressRequest)(nil),  // 2: joule.v1.GetPayoutAddressRequest
+	(*ClaimWithdrawalRequest)(nil),   // 3: joule.v1.ClaimWithdrawalRequest
+	(*CancelWithdrawalRequest)(nil),  // 4: joule.v1.CancelWithdrawalRequest
+	(*GetSupplierFundsRequest)(nil),  // 5: joule.v1.GetSupplierFundsRequest
+	(*SupplierFunds)(nil),            // 6: joule.v1.SupplierFunds
+	(*DollarFunds)(nil),              // 7: joule.v1.DollarFunds
+	(*DollarPayouts)(nil),            // 8: joule.v1.DollarPayouts
+	(*SetDollarPayoutsRequest)(nil),  // 9: joule.v1.SetDollarPayoutsRequest
+	(*SetDollarPayoutsResponse)(nil), // 10: joule.v1.SetDollarPayoutsResponse
+	(*EarningsHold)(nil),             // 11: joule.v1.EarningsHold
+	(*Earnings)(nil),                 // 12: joule.v1.Earnings
+	(*ConfirmRecoveryRequest)(nil),   // 13: joule.v1.ConfirmRecoveryRequest
+	(*ConfirmRecoveryResponse)(nil),  // 14: joule.v1.ConfirmRecoveryResponse
+	(Party)(0),                       // 15: joule.v1.Party
+	(Currency)(0),                    // 16: joule.v1.Currency
+	(*ReportRow)(nil),                // 17: joule.v1.ReportRow
+	(*ReportSums)(nil),               // 18: joule.v1.ReportSums
 }
 var file_joule_v1_payout_proto_depIdxs = []int32{
-	11, // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	12, // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	11, // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
-	12, // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
-	7,  // 4: joule.v1.SupplierFunds.holds:type_name -> joule.v1.EarningsHold
-	13, // 5: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
-	14, // 6: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
-	6,  // 7: joule.v1.Earnings.funds:type_name -> joule.v1.SupplierFunds
-	8,  // [8:8] is the sub-list for method output_type
-	8,  // [8:8] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	15, // 0: joule.v1.SetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	16, // 1: joule.v1.SetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	15, // 2: joule.v1.GetPayoutAddressRequest.party:type_name -> joule.v1.Party
+	16, // 3: joule.v1.GetPayoutAddressRequest.currency:type_name -> joule.v1.Currency
+	11, // 4: joule.v1.SupplierFunds.holds:type_name -> joule.v1.EarningsHold
+	7,  // 5: joule.v1.SupplierFunds.dollars:type_name -> joule.v1.DollarFunds
+	17, // 6: joule.v1.Earnings.rows:type_name -> joule.v1.ReportRow
+	18, // 7: joule.v1.Earnings.total:type_name -> joule.v1.ReportSums
+	6,  // 8: joule.v1.Earnings.funds:type_name -> joule.v1.SupplierFunds
+	9,  // [9:9] is the sub-list for method output_type
+	9,  // [9:9] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_payout_proto_init() }
@@ -823,14 +1063,16 @@ func file_joule_v1_payout_proto_init() {
 	}
 	file_joule_v1_money_proto_init()
 	file_joule_v1_report_proto_init()
-	file_joule_v1_payout_proto_msgTypes[7].OneofWrappers = []any{}
+	file_joule_v1_payout_proto_msgTypes[6].OneofWrappers = []any{}
+	file_joule_v1_payout_proto_msgTypes[8].OneofWrappers = []any{}
+	file_joule_v1_payout_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_payout_proto_rawDesc), len(file_joule_v1_payout_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   11,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

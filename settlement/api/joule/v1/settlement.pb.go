@@ -1824,46 +1824,48 @@ func (x *ListLeasesResponse) GetMore() bool {
 }
 
 type Lease struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	Id               uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Customer         string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
-	Supplier         string                 `protobuf:"bytes,3,opt,name=supplier,proto3" json:"supplier,omitempty"`
-	Host             string                 `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
-	Class            string                 `protobuf:"bytes,5,opt,name=class,proto3" json:"class,omitempty"`
-	Job              string                 `protobuf:"bytes,6,opt,name=job,proto3" json:"job,omitempty"`
-	Group            string                 `protobuf:"bytes,7,opt,name=group,proto3" json:"group,omitempty"`
-	Task             string                 `protobuf:"bytes,8,opt,name=task,proto3" json:"task,omitempty"`
-	AllocId          string                 `protobuf:"bytes,9,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
-	Invocation       string                 `protobuf:"bytes,10,opt,name=invocation,proto3" json:"invocation,omitempty"`
-	State            string                 `protobuf:"bytes,11,opt,name=state,proto3" json:"state,omitempty"`   // "open", "closed"
-	Reason           string                 `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"` // of the close: "finished", "funds", "not_run", "operator", "host_lost"
-	OpenedUnixMs     int64                  `protobuf:"varint,13,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"`
-	ClosedUnixMs     int64                  `protobuf:"varint,14,opt,name=closed_unix_ms,json=closedUnixMs,proto3" json:"closed_unix_ms,omitempty"`
-	Prices           *Prices                `protobuf:"bytes,15,opt,name=prices,proto3" json:"prices,omitempty"`
-	Resources        *Resources             `protobuf:"bytes,16,opt,name=resources,proto3" json:"resources,omitempty"`
-	Billed           *Totals                `protobuf:"bytes,17,opt,name=billed,proto3" json:"billed,omitempty"`
-	Refused          *Totals                `protobuf:"bytes,18,opt,name=refused,proto3" json:"refused,omitempty"`
-	Bounds           []string               `protobuf:"bytes,19,rep,name=bounds,proto3" json:"bounds,omitempty"`   // which bounds refused something
-	Quality          []string               `protobuf:"bytes,20,rep,name=quality,proto3" json:"quality,omitempty"` // quality flags, empty when everything was stamped by the kernel
-	Hold             int64                  `protobuf:"varint,21,opt,name=hold,proto3" json:"hold,omitempty"`
-	ChargedNusd      int64                  `protobuf:"varint,22,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`
-	PaidNj           int64                  `protobuf:"varint,23,opt,name=paid_nj,json=paidNj,proto3" json:"paid_nj,omitempty"` // to the supplier, after the fee
-	FeeNj            int64                  `protobuf:"varint,24,opt,name=fee_nj,json=feeNj,proto3" json:"fee_nj,omitempty"`
-	UnconvertedNusd  int64                  `protobuf:"varint,25,opt,name=unconverted_nusd,json=unconvertedNusd,proto3" json:"unconverted_nusd,omitempty"` // charged, waiting for a rate or for treasury JOULE
-	FeePpm           uint32                 `protobuf:"varint,26,opt,name=fee_ppm,json=feePpm,proto3" json:"fee_ppm,omitempty"`
-	RateId           uint32                 `protobuf:"varint,27,opt,name=rate_id,json=rateId,proto3" json:"rate_id,omitempty"`                                   // of the last conversion
-	RateNusdPerJoule int64                  `protobuf:"varint,28,opt,name=rate_nusd_per_joule,json=rateNusdPerJoule,proto3" json:"rate_nusd_per_joule,omitempty"` // of the last conversion
-	PayIn            Currency               `protobuf:"varint,29,opt,name=pay_in,json=payIn,proto3,enum=joule.v1.Currency" json:"pay_in,omitempty"`
-	LastSeq          uint64                 `protobuf:"varint,30,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
-	BudgetNusd       int64                  `protobuf:"varint,31,opt,name=budget_nusd,json=budgetNusd,proto3" json:"budget_nusd,omitempty"`
-	Refunded         int64                  `protobuf:"varint,32,opt,name=refunded,proto3" json:"refunded,omitempty"`                                      // by corrections, in pay_in's currency; in a bill and where a lease is explained
-	RerunOfAllocId   string                 `protobuf:"bytes,33,opt,name=rerun_of_alloc_id,json=rerunOfAllocId,proto3" json:"rerun_of_alloc_id,omitempty"` // the allocation in which this batch task began before, as on a drained or lost host
-	Standby          *Totals                `protobuf:"bytes,34,opt,name=standby,proto3" json:"standby,omitempty"`                                         // usage on standby, which costs standby_percent of the prices; absent: none
-	StandbyPercent   uint32                 `protobuf:"varint,35,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"`
-	CapNusdPerHour   int64                  `protobuf:"varint,36,opt,name=cap_nusd_per_hour,json=capNusdPerHour,proto3" json:"cap_nusd_per_hour,omitempty"` // the most that it costs, whatever its usage; 0: no limit, or the lease is forgotten
-	ReportFineId     uint32                 `protobuf:"varint,37,opt,name=report_fine_id,json=reportFineId,proto3" json:"report_fine_id,omitempty"`         // the case that its customer's report has opened; 0: none
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	Id                    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Customer              string                 `protobuf:"bytes,2,opt,name=customer,proto3" json:"customer,omitempty"`
+	Supplier              string                 `protobuf:"bytes,3,opt,name=supplier,proto3" json:"supplier,omitempty"`
+	Host                  string                 `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
+	Class                 string                 `protobuf:"bytes,5,opt,name=class,proto3" json:"class,omitempty"`
+	Job                   string                 `protobuf:"bytes,6,opt,name=job,proto3" json:"job,omitempty"`
+	Group                 string                 `protobuf:"bytes,7,opt,name=group,proto3" json:"group,omitempty"`
+	Task                  string                 `protobuf:"bytes,8,opt,name=task,proto3" json:"task,omitempty"`
+	AllocId               string                 `protobuf:"bytes,9,opt,name=alloc_id,json=allocId,proto3" json:"alloc_id,omitempty"`
+	Invocation            string                 `protobuf:"bytes,10,opt,name=invocation,proto3" json:"invocation,omitempty"`
+	State                 string                 `protobuf:"bytes,11,opt,name=state,proto3" json:"state,omitempty"`   // "open", "closed"
+	Reason                string                 `protobuf:"bytes,12,opt,name=reason,proto3" json:"reason,omitempty"` // of the close: "finished", "funds", "not_run", "operator", "host_lost"
+	OpenedUnixMs          int64                  `protobuf:"varint,13,opt,name=opened_unix_ms,json=openedUnixMs,proto3" json:"opened_unix_ms,omitempty"`
+	ClosedUnixMs          int64                  `protobuf:"varint,14,opt,name=closed_unix_ms,json=closedUnixMs,proto3" json:"closed_unix_ms,omitempty"`
+	Prices                *Prices                `protobuf:"bytes,15,opt,name=prices,proto3" json:"prices,omitempty"`
+	Resources             *Resources             `protobuf:"bytes,16,opt,name=resources,proto3" json:"resources,omitempty"`
+	Billed                *Totals                `protobuf:"bytes,17,opt,name=billed,proto3" json:"billed,omitempty"`
+	Refused               *Totals                `protobuf:"bytes,18,opt,name=refused,proto3" json:"refused,omitempty"`
+	Bounds                []string               `protobuf:"bytes,19,rep,name=bounds,proto3" json:"bounds,omitempty"`   // which bounds refused something
+	Quality               []string               `protobuf:"bytes,20,rep,name=quality,proto3" json:"quality,omitempty"` // quality flags, empty when everything was stamped by the kernel
+	Hold                  int64                  `protobuf:"varint,21,opt,name=hold,proto3" json:"hold,omitempty"`
+	ChargedNusd           int64                  `protobuf:"varint,22,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`
+	PaidNj                int64                  `protobuf:"varint,23,opt,name=paid_nj,json=paidNj,proto3" json:"paid_nj,omitempty"` // to the supplier, after the fee
+	FeeNj                 int64                  `protobuf:"varint,24,opt,name=fee_nj,json=feeNj,proto3" json:"fee_nj,omitempty"`
+	UnconvertedNusd       int64                  `protobuf:"varint,25,opt,name=unconverted_nusd,json=unconvertedNusd,proto3" json:"unconverted_nusd,omitempty"` // charged, waiting for a rate or for treasury JOULE
+	FeePpm                uint32                 `protobuf:"varint,26,opt,name=fee_ppm,json=feePpm,proto3" json:"fee_ppm,omitempty"`
+	RateId                uint32                 `protobuf:"varint,27,opt,name=rate_id,json=rateId,proto3" json:"rate_id,omitempty"`                                   // of the last conversion
+	RateNusdPerJoule      int64                  `protobuf:"varint,28,opt,name=rate_nusd_per_joule,json=rateNusdPerJoule,proto3" json:"rate_nusd_per_joule,omitempty"` // of the last conversion
+	PayIn                 Currency               `protobuf:"varint,29,opt,name=pay_in,json=payIn,proto3,enum=joule.v1.Currency" json:"pay_in,omitempty"`
+	LastSeq               uint64                 `protobuf:"varint,30,opt,name=last_seq,json=lastSeq,proto3" json:"last_seq,omitempty"`
+	BudgetNusd            int64                  `protobuf:"varint,31,opt,name=budget_nusd,json=budgetNusd,proto3" json:"budget_nusd,omitempty"`
+	Refunded              int64                  `protobuf:"varint,32,opt,name=refunded,proto3" json:"refunded,omitempty"`                                      // by corrections, in pay_in's currency; in a bill and where a lease is explained
+	RerunOfAllocId        string                 `protobuf:"bytes,33,opt,name=rerun_of_alloc_id,json=rerunOfAllocId,proto3" json:"rerun_of_alloc_id,omitempty"` // the allocation in which this batch task began before, as on a drained or lost host
+	Standby               *Totals                `protobuf:"bytes,34,opt,name=standby,proto3" json:"standby,omitempty"`                                         // usage on standby, which costs standby_percent of the prices; absent: none
+	StandbyPercent        uint32                 `protobuf:"varint,35,opt,name=standby_percent,json=standbyPercent,proto3" json:"standby_percent,omitempty"`
+	CapNusdPerHour        int64                  `protobuf:"varint,36,opt,name=cap_nusd_per_hour,json=capNusdPerHour,proto3" json:"cap_nusd_per_hour,omitempty"`                              // the most that it costs, whatever its usage; 0: no limit, or the lease is forgotten
+	ReportFineId          uint32                 `protobuf:"varint,37,opt,name=report_fine_id,json=reportFineId,proto3" json:"report_fine_id,omitempty"`                                      // the case that its customer's report has opened; 0: none
+	StandbyCapNusdPerHour *int64                 `protobuf:"varint,38,opt,name=standby_cap_nusd_per_hour,json=standbyCapNusdPerHour,proto3,oneof" json:"standby_cap_nusd_per_hour,omitempty"` // the same as the cap, for time on standby
+	RemedyNj              *int64                 `protobuf:"varint,39,opt,name=remedy_nj,json=remedyNj,proto3,oneof" json:"remedy_nj,omitempty"`                                              // refunded to the customer out of its supplier's fines; in a bill and where a lease is explained
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Lease) Reset() {
@@ -2151,6 +2153,20 @@ func (x *Lease) GetCapNusdPerHour() int64 {
 func (x *Lease) GetReportFineId() uint32 {
 	if x != nil {
 		return x.ReportFineId
+	}
+	return 0
+}
+
+func (x *Lease) GetStandbyCapNusdPerHour() int64 {
+	if x != nil && x.StandbyCapNusdPerHour != nil {
+		return *x.StandbyCapNusdPerHour
+	}
+	return 0
+}
+
+func (x *Lease) GetRemedyNj() int64 {
+	if x != nil && x.RemedyNj != nil {
+		return *x.RemedyNj
 	}
 	return 0
 }
@@ -2770,6 +2786,7 @@ type GetBillResponse struct {
 	More          bool                   `protobuf:"varint,8,opt,name=more,proto3" json:"more,omitempty"`                                     // there are more leases
 	RefundedNusd  int64                  `protobuf:"varint,9,opt,name=refunded_nusd,json=refundedNusd,proto3" json:"refunded_nusd,omitempty"` // of charged_nusd, or of an earlier period's
 	RefundedNj    int64                  `protobuf:"varint,10,opt,name=refunded_nj,json=refundedNj,proto3" json:"refunded_nj,omitempty"`      // to a customer who pays in JOULE
+	RemedyNj      *int64                 `protobuf:"varint,11,opt,name=remedy_nj,json=remedyNj,proto3,oneof" json:"remedy_nj,omitempty"`      // refunded out of suppliers' fines, beside those two
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2870,6 +2887,13 @@ func (x *GetBillResponse) GetRefundedNusd() int64 {
 func (x *GetBillResponse) GetRefundedNj() int64 {
 	if x != nil {
 		return x.RefundedNj
+	}
+	return 0
+}
+
+func (x *GetBillResponse) GetRemedyNj() int64 {
+	if x != nil && x.RemedyNj != nil {
+		return *x.RemedyNj
 	}
 	return 0
 }
@@ -3458,7 +3482,8 @@ type GetPolicyResponse struct {
 	Fines         *FineSchedule          `protobuf:"bytes,5,opt,name=fines,proto3" json:"fines,omitempty"`
 	Approvals     *ApprovalPolicy        `protobuf:"bytes,6,opt,name=approvals,proto3" json:"approvals,omitempty"`
 	Bounds        *Bounds                `protobuf:"bytes,7,opt,name=bounds,proto3" json:"bounds,omitempty"`
-	EarnedStake   *EarnedStake           `protobuf:"bytes,8,opt,name=earned_stake,json=earnedStake,proto3" json:"earned_stake,omitempty"` // absent: off
+	EarnedStake   *EarnedStake           `protobuf:"bytes,8,opt,name=earned_stake,json=earnedStake,proto3" json:"earned_stake,omitempty"`             // absent: off
+	DollarPayouts *DollarPayouts         `protobuf:"bytes,9,opt,name=dollar_payouts,json=dollarPayouts,proto3,oneof" json:"dollar_payouts,omitempty"` // absent: off, and no supplier has a claim
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3545,6 +3570,13 @@ func (x *GetPolicyResponse) GetBounds() *Bounds {
 func (x *GetPolicyResponse) GetEarnedStake() *EarnedStake {
 	if x != nil {
 		return x.EarnedStake
+	}
+	return nil
+}
+
+func (x *GetPolicyResponse) GetDollarPayouts() *DollarPayouts {
+	if x != nil {
+		return x.DollarPayouts
 	}
 	return nil
 }
@@ -5050,7 +5082,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"Q\n" +
 	"\x12ListLeasesResponse\x12'\n" +
 	"\x06leases\x18\x01 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04more\"\x96\t\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\xa3\n" +
+	"\n" +
 	"\x05Lease\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bcustomer\x18\x02 \x01(\tR\bcustomer\x12\x1a\n" +
@@ -5092,7 +5125,12 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\astandby\x18\" \x01(\v2\x10.joule.v1.TotalsR\astandby\x12'\n" +
 	"\x0fstandby_percent\x18# \x01(\rR\x0estandbyPercent\x12)\n" +
 	"\x11cap_nusd_per_hour\x18$ \x01(\x03R\x0ecapNusdPerHour\x12$\n" +
-	"\x0ereport_fine_id\x18% \x01(\rR\freportFineId\"j\n" +
+	"\x0ereport_fine_id\x18% \x01(\rR\freportFineId\x12=\n" +
+	"\x19standby_cap_nusd_per_hour\x18& \x01(\x03H\x00R\x15standbyCapNusdPerHour\x88\x01\x01\x12 \n" +
+	"\tremedy_nj\x18' \x01(\x03H\x01R\bremedyNj\x88\x01\x01B\x1c\n" +
+	"\x1a_standby_cap_nusd_per_hourB\f\n" +
+	"\n" +
+	"_remedy_nj\"j\n" +
 	"\x13ExplainLeaseRequest\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12\x1b\n" +
 	"\tafter_seq\x18\x02 \x01(\x04R\bafterSeq\x12\x1b\n" +
@@ -5151,7 +5189,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\n" +
 	"to_unix_ms\x18\x04 \x01(\x03R\btoUnixMs\x12\x1b\n" +
 	"\tpage_size\x18\x05 \x01(\rR\bpageSize\x12\x19\n" +
-	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"\x8a\x04\n" +
+	"\bafter_id\x18\x06 \x01(\x04R\aafterId\"\xba\x04\n" +
 	"\x0fGetBillResponse\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12'\n" +
 	"\x06leases\x18\x02 \x03(\v2\x0f.joule.v1.LeaseR\x06leases\x123\n" +
@@ -5164,13 +5202,16 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\rrefunded_nusd\x18\t \x01(\x03R\frefundedNusd\x12\x1f\n" +
 	"\vrefunded_nj\x18\n" +
 	" \x01(\x03R\n" +
-	"refundedNj\x1a\x98\x01\n" +
+	"refundedNj\x12 \n" +
+	"\tremedy_nj\x18\v \x01(\x03H\x00R\bremedyNj\x88\x01\x01\x1a\x98\x01\n" +
 	"\x05Proof\x12'\n" +
 	"\x0frecomputed_nusd\x18\x01 \x01(\x03R\x0erecomputedNusd\x12\x17\n" +
 	"\ausd_sum\x18\x02 \x01(\x03R\x06usdSum\x12\x1b\n" +
 	"\tjoule_sum\x18\x03 \x01(\x03R\bjouleSum\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\tR\x06digest\x12\x18\n" +
-	"\aentries\x18\x05 \x01(\x04R\aentries\"\xc4\x01\n" +
+	"\aentries\x18\x05 \x01(\x04R\aentriesB\f\n" +
+	"\n" +
+	"_remedy_nj\"\xc4\x01\n" +
 	"\vSupplierSum\x12\x1a\n" +
 	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x16\n" +
 	"\x06leases\x18\x02 \x01(\rR\x06leases\x12\x17\n" +
@@ -5220,7 +5261,7 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\bsessions\x18\x0f \x01(\rR\bsessions\x12$\n" +
 	"\x0eclock_ahead_ms\x18\x10 \x01(\x03R\fclockAheadMs\x12#\n" +
 	"\runread_blocks\x18\x11 \x01(\x04R\funreadBlocks\"\x12\n" +
-	"\x10GetPolicyRequest\"\xe9\x02\n" +
+	"\x10GetPolicyRequest\"\xc1\x03\n" +
 	"\x11GetPolicyResponse\x12\x17\n" +
 	"\afee_ppm\x18\x01 \x01(\rR\x06feePpm\x12\x19\n" +
 	"\bslice_ms\x18\x02 \x01(\rR\asliceMs\x12)\n" +
@@ -5229,7 +5270,9 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x05fines\x18\x05 \x01(\v2\x16.joule.v1.FineScheduleR\x05fines\x126\n" +
 	"\tapprovals\x18\x06 \x01(\v2\x18.joule.v1.ApprovalPolicyR\tapprovals\x12(\n" +
 	"\x06bounds\x18\a \x01(\v2\x10.joule.v1.BoundsR\x06bounds\x128\n" +
-	"\fearned_stake\x18\b \x01(\v2\x15.joule.v1.EarnedStakeR\vearnedStake\".\n" +
+	"\fearned_stake\x18\b \x01(\v2\x15.joule.v1.EarnedStakeR\vearnedStake\x12C\n" +
+	"\x0edollar_payouts\x18\t \x01(\v2\x17.joule.v1.DollarPayoutsH\x00R\rdollarPayouts\x88\x01\x01B\x11\n" +
+	"\x0f_dollar_payouts\".\n" +
 	"\x10ListPoolsRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\"M\n" +
 	"\x11ListPoolsResponse\x12$\n" +
@@ -5336,14 +5379,16 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"4\n" +
 	"\x11DrainHostResponse\x12\x1f\n" +
 	"\vopen_leases\x18\x01 \x01(\rR\n" +
-	"openLeases2\x80K\n" +
+	"openLeases2\x88M\n" +
 	"\x11SettlementService\x12S\n" +
 	"\x0eCreateCustomer\x12\x1f.joule.v1.CreateCustomerRequest\x1a .joule.v1.CreateCustomerResponse\x12V\n" +
 	"\x0fSuspendCustomer\x12 .joule.v1.SuspendCustomerRequest\x1a!.joule.v1.SuspendCustomerResponse\x12S\n" +
 	"\x0eResumeCustomer\x12\x1f.joule.v1.ResumeCustomerRequest\x1a .joule.v1.ResumeCustomerResponse\x12P\n" +
 	"\rCloseCustomer\x12\x1e.joule.v1.CloseCustomerRequest\x1a\x1f.joule.v1.CloseCustomerResponse\x12P\n" +
 	"\rSetCreditLine\x12\x1e.joule.v1.SetCreditLineRequest\x1a\x1f.joule.v1.SetCreditLineResponse\x12S\n" +
-	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12G\n" +
+	"\x0eCreateSupplier\x12\x1f.joule.v1.CreateSupplierRequest\x1a .joule.v1.CreateSupplierResponse\x12V\n" +
+	"\x0fSuspendSupplier\x12 .joule.v1.SuspendSupplierRequest\x1a!.joule.v1.SuspendSupplierResponse\x12S\n" +
+	"\x0eResumeSupplier\x12\x1f.joule.v1.ResumeSupplierRequest\x1a .joule.v1.ResumeSupplierResponse\x12G\n" +
 	"\n" +
 	"EnrollHost\x12\x1b.joule.v1.EnrollHostRequest\x1a\x1c.joule.v1.EnrollHostResponse\x12A\n" +
 	"\bSetOffer\x12\x19.joule.v1.SetOfferRequest\x1a\x1a.joule.v1.SetOfferResponse\x12>\n" +
@@ -5377,7 +5422,8 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x0eCorrectDeposit\x12\x1f.joule.v1.CorrectDepositRequest\x1a .joule.v1.CorrectDepositResponse\x12M\n" +
 	"\fWriteOffDebt\x12\x1d.joule.v1.WriteOffDebtRequest\x1a\x1e.joule.v1.WriteOffDebtResponse\x12S\n" +
 	"\x0eSetStakePolicy\x12\x1f.joule.v1.SetStakePolicyRequest\x1a .joule.v1.SetStakePolicyResponse\x12S\n" +
-	"\x0eSetEarnedStake\x12\x1f.joule.v1.SetEarnedStakeRequest\x1a .joule.v1.SetEarnedStakeResponse\x125\n" +
+	"\x0eSetEarnedStake\x12\x1f.joule.v1.SetEarnedStakeRequest\x1a .joule.v1.SetEarnedStakeResponse\x12Y\n" +
+	"\x10SetDollarPayouts\x12!.joule.v1.SetDollarPayoutsRequest\x1a\".joule.v1.SetDollarPayoutsResponse\x125\n" +
 	"\x04Bond\x12\x15.joule.v1.BondRequest\x1a\x16.joule.v1.BondResponse\x12;\n" +
 	"\x06Unbond\x12\x17.joule.v1.UnbondRequest\x1a\x18.joule.v1.UnbondResponse\x12A\n" +
 	"\bBuyStake\x12\x19.joule.v1.BuyStakeRequest\x1a\x1a.joule.v1.BuyStakeResponse\x12G\n" +
@@ -5572,200 +5618,207 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*ApprovalPolicy)(nil),              // 76: joule.v1.ApprovalPolicy
 	(*Bounds)(nil),                      // 77: joule.v1.Bounds
 	(*EarnedStake)(nil),                 // 78: joule.v1.EarnedStake
-	(*SuspendCustomerRequest)(nil),      // 79: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),       // 80: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),        // 81: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),        // 82: joule.v1.SetCreditLineRequest
-	(*RequestWithdrawalRequest)(nil),    // 83: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),    // 84: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),         // 85: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),       // 86: joule.v1.FailWithdrawalRequest
-	(*ClaimWithdrawalRequest)(nil),      // 87: joule.v1.ClaimWithdrawalRequest
-	(*StartPayoutRequest)(nil),          // 88: joule.v1.StartPayoutRequest
-	(*ReversePaymentRequest)(nil),       // 89: joule.v1.ReversePaymentRequest
-	(*RestrictPayoutsRequest)(nil),      // 90: joule.v1.RestrictPayoutsRequest
-	(*ConfirmRecoveryRequest)(nil),      // 91: joule.v1.ConfirmRecoveryRequest
-	(*SupplierDepositRequest)(nil),      // 92: joule.v1.SupplierDepositRequest
-	(*CancelWithdrawalRequest)(nil),     // 93: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),     // 94: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),          // 95: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),       // 96: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),         // 97: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),         // 98: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),         // 99: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),         // 100: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),       // 101: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),         // 102: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),       // 103: joule.v1.SetStakePolicyRequest
-	(*SetEarnedStakeRequest)(nil),       // 104: joule.v1.SetEarnedStakeRequest
-	(*BondRequest)(nil),                 // 105: joule.v1.BondRequest
-	(*UnbondRequest)(nil),               // 106: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),             // 107: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),           // 108: joule.v1.RetireHostRequest
-	(*SetCountryRequest)(nil),           // 109: joule.v1.SetCountryRequest
-	(*SetFineScheduleRequest)(nil),      // 110: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),            // 111: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),          // 112: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),          // 113: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),           // 114: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),             // 115: joule.v1.VoidFineRequest
-	(*ReportLeaseRequest)(nil),          // 116: joule.v1.ReportLeaseRequest
-	(*GetReportEvidenceRequest)(nil),    // 117: joule.v1.GetReportEvidenceRequest
-	(*ListRatesRequest)(nil),            // 118: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 119: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 120: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 121: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 122: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 123: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 124: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 125: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 126: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 127: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 128: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 129: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 130: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 131: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 132: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 133: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 134: joule.v1.ListServicesRequest
-	(*ListGatewaysRequest)(nil),         // 135: joule.v1.ListGatewaysRequest
-	(*GrantAccessRequest)(nil),          // 136: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 137: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 138: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 139: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 140: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 141: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 142: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 143: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 144: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 145: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 146: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 147: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 148: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 149: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 150: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 151: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 152: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 153: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 154: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 155: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 156: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 157: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 158: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 159: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 160: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 161: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 162: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 163: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 164: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 165: joule.v1.EstimateJobRequest
-	(*GetMarketRequest)(nil),            // 166: joule.v1.GetMarketRequest
-	(*SetSecretRequest)(nil),            // 167: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 168: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 169: joule.v1.ListSecretsRequest
-	(*CreateApiKeyRequest)(nil),         // 170: joule.v1.CreateApiKeyRequest
-	(*RevokeApiKeyRequest)(nil),         // 171: joule.v1.RevokeApiKeyRequest
-	(*ListApiKeysRequest)(nil),          // 172: joule.v1.ListApiKeysRequest
-	(*GetReportRequest)(nil),            // 173: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 174: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 175: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 176: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 177: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 178: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 179: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 180: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 181: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 182: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 183: joule.v1.SetCreditLineResponse
-	(*RequestWithdrawalResponse)(nil),   // 184: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 185: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 186: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 187: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 188: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 189: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 190: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 191: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 192: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 193: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 194: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 195: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 196: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 197: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 198: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 199: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 200: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 201: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 202: joule.v1.SetStakePolicyResponse
-	(*SetEarnedStakeResponse)(nil),      // 203: joule.v1.SetEarnedStakeResponse
-	(*BondResponse)(nil),                // 204: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 205: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 206: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 207: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 208: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 209: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 210: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 211: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 212: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 213: joule.v1.VoidFineResponse
-	(*ReportLeaseResponse)(nil),         // 214: joule.v1.ReportLeaseResponse
-	(*GetReportEvidenceResponse)(nil),   // 215: joule.v1.GetReportEvidenceResponse
-	(*ListRatesResponse)(nil),           // 216: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 217: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 218: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 219: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 220: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 221: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 222: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 223: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 224: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 225: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 226: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 227: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 228: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 229: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 230: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 231: joule.v1.ListServicesResponse
-	(*ListGatewaysResponse)(nil),        // 232: joule.v1.ListGatewaysResponse
-	(*AccessResponse)(nil),              // 233: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 234: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 235: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 236: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 237: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 238: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 239: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 240: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 241: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 242: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 243: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 244: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 245: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 246: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 247: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 248: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 249: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 250: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 251: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 252: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 253: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 254: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 255: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 256: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 257: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 258: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 259: joule.v1.EstimateJobResponse
-	(*GetMarketResponse)(nil),           // 260: joule.v1.GetMarketResponse
-	(*Secret)(nil),                      // 261: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 262: joule.v1.ListSecretsResponse
-	(*CreateApiKeyResponse)(nil),        // 263: joule.v1.CreateApiKeyResponse
-	(*ApiKey)(nil),                      // 264: joule.v1.ApiKey
-	(*ListApiKeysResponse)(nil),         // 265: joule.v1.ListApiKeysResponse
-	(*GetReportResponse)(nil),           // 266: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 267: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 268: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 269: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 270: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 271: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 272: joule.v1.GetInvoiceResponse
+	(*DollarPayouts)(nil),               // 79: joule.v1.DollarPayouts
+	(*SuspendCustomerRequest)(nil),      // 80: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),       // 81: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),        // 82: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),        // 83: joule.v1.SetCreditLineRequest
+	(*SuspendSupplierRequest)(nil),      // 84: joule.v1.SuspendSupplierRequest
+	(*ResumeSupplierRequest)(nil),       // 85: joule.v1.ResumeSupplierRequest
+	(*RequestWithdrawalRequest)(nil),    // 86: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),    // 87: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),         // 88: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),       // 89: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),      // 90: joule.v1.ClaimWithdrawalRequest
+	(*StartPayoutRequest)(nil),          // 91: joule.v1.StartPayoutRequest
+	(*ReversePaymentRequest)(nil),       // 92: joule.v1.ReversePaymentRequest
+	(*RestrictPayoutsRequest)(nil),      // 93: joule.v1.RestrictPayoutsRequest
+	(*ConfirmRecoveryRequest)(nil),      // 94: joule.v1.ConfirmRecoveryRequest
+	(*SupplierDepositRequest)(nil),      // 95: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 96: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 97: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 98: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 99: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 100: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 101: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 102: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 103: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 104: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 105: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 106: joule.v1.SetStakePolicyRequest
+	(*SetEarnedStakeRequest)(nil),       // 107: joule.v1.SetEarnedStakeRequest
+	(*SetDollarPayoutsRequest)(nil),     // 108: joule.v1.SetDollarPayoutsRequest
+	(*BondRequest)(nil),                 // 109: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 110: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 111: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 112: joule.v1.RetireHostRequest
+	(*SetCountryRequest)(nil),           // 113: joule.v1.SetCountryRequest
+	(*SetFineScheduleRequest)(nil),      // 114: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 115: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 116: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 117: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 118: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 119: joule.v1.VoidFineRequest
+	(*ReportLeaseRequest)(nil),          // 120: joule.v1.ReportLeaseRequest
+	(*GetReportEvidenceRequest)(nil),    // 121: joule.v1.GetReportEvidenceRequest
+	(*ListRatesRequest)(nil),            // 122: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 123: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 124: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 125: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 126: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 127: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 128: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 129: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 130: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 131: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 132: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 133: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 134: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 135: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 136: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 137: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 138: joule.v1.ListServicesRequest
+	(*ListGatewaysRequest)(nil),         // 139: joule.v1.ListGatewaysRequest
+	(*GrantAccessRequest)(nil),          // 140: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 141: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 142: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 143: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 144: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 145: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 146: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 147: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 148: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 149: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 150: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 151: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 152: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 153: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 154: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 155: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 156: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 157: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 158: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 159: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 160: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 161: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 162: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 163: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 164: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 165: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 166: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 167: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 168: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 169: joule.v1.EstimateJobRequest
+	(*GetMarketRequest)(nil),            // 170: joule.v1.GetMarketRequest
+	(*SetSecretRequest)(nil),            // 171: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 172: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 173: joule.v1.ListSecretsRequest
+	(*CreateApiKeyRequest)(nil),         // 174: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 175: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 176: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 177: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 178: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 179: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 180: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 181: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 182: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 183: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 184: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 185: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 186: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 187: joule.v1.SetCreditLineResponse
+	(*SuspendSupplierResponse)(nil),     // 188: joule.v1.SuspendSupplierResponse
+	(*ResumeSupplierResponse)(nil),      // 189: joule.v1.ResumeSupplierResponse
+	(*RequestWithdrawalResponse)(nil),   // 190: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 191: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 192: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 193: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 194: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 195: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 196: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 197: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 198: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 199: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 200: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 201: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 202: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 203: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 204: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 205: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 206: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 207: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 208: joule.v1.SetStakePolicyResponse
+	(*SetEarnedStakeResponse)(nil),      // 209: joule.v1.SetEarnedStakeResponse
+	(*SetDollarPayoutsResponse)(nil),    // 210: joule.v1.SetDollarPayoutsResponse
+	(*BondResponse)(nil),                // 211: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 212: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 213: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 214: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 215: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 216: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 217: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 218: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 219: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 220: joule.v1.VoidFineResponse
+	(*ReportLeaseResponse)(nil),         // 221: joule.v1.ReportLeaseResponse
+	(*GetReportEvidenceResponse)(nil),   // 222: joule.v1.GetReportEvidenceResponse
+	(*ListRatesResponse)(nil),           // 223: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 224: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 225: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 226: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 227: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 228: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 229: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 230: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 231: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 232: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 233: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 234: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 235: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 236: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 237: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 238: joule.v1.ListServicesResponse
+	(*ListGatewaysResponse)(nil),        // 239: joule.v1.ListGatewaysResponse
+	(*AccessResponse)(nil),              // 240: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 241: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 242: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 243: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 244: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 245: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 246: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 247: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 248: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 249: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 250: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 251: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 252: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 253: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 254: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 255: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 256: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 257: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 258: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 259: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 260: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 261: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 262: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 263: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 264: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 265: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 266: joule.v1.EstimateJobResponse
+	(*GetMarketResponse)(nil),           // 267: joule.v1.GetMarketResponse
+	(*Secret)(nil),                      // 268: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 269: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 270: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 271: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 272: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 273: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 274: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 275: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 276: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 277: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 278: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 279: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
 	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
@@ -5806,276 +5859,283 @@ var file_joule_v1_settlement_proto_depIdxs = []int32{
 	76,  // 35: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
 	77,  // 36: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
 	78,  // 37: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
-	49,  // 38: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
-	49,  // 39: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
-	53,  // 40: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
-	54,  // 41: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
-	52,  // 42: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
-	54,  // 43: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	66,  // 44: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	61,  // 45: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	62,  // 46: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	71,  // 47: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	71,  // 48: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	71,  // 49: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	71,  // 50: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 51: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	79,  // 52: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
-	80,  // 53: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
-	81,  // 54: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
-	82,  // 55: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
-	2,   // 56: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	4,   // 57: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 58: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 59: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 60: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 61: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 62: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 63: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 64: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 65: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	83,  // 66: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	84,  // 67: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	85,  // 68: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	86,  // 69: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	87,  // 70: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
-	88,  // 71: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
-	89,  // 72: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
-	90,  // 73: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
-	91,  // 74: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
-	92,  // 75: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
-	93,  // 76: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	94,  // 77: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	95,  // 78: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	96,  // 79: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	97,  // 80: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	98,  // 81: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	99,  // 82: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	100, // 83: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	101, // 84: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	102, // 85: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	103, // 86: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	104, // 87: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
-	105, // 88: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	106, // 89: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	107, // 90: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	108, // 91: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	109, // 92: joule.v1.SettlementService.SetCountry:input_type -> joule.v1.SetCountryRequest
-	110, // 93: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	111, // 94: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	112, // 95: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	113, // 96: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	114, // 97: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	115, // 98: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	116, // 99: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
-	117, // 100: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
-	22,  // 101: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 102: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 103: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 104: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 105: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 106: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 107: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 108: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	118, // 109: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	119, // 110: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	120, // 111: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	121, // 112: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	122, // 113: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	123, // 114: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	124, // 115: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	125, // 116: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	126, // 117: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	127, // 118: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	128, // 119: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	129, // 120: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	130, // 121: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	131, // 122: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	132, // 123: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	133, // 124: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 125: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 126: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 127: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	134, // 128: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	135, // 129: joule.v1.SettlementService.ListGateways:input_type -> joule.v1.ListGatewaysRequest
-	63,  // 130: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 131: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 132: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	136, // 133: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	137, // 134: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	138, // 135: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	139, // 136: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	140, // 137: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	141, // 138: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	142, // 139: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	143, // 140: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	144, // 141: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	145, // 142: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	146, // 143: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	147, // 144: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	148, // 145: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	149, // 146: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	150, // 147: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	151, // 148: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	152, // 149: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	153, // 150: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	154, // 151: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	155, // 152: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	156, // 153: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	157, // 154: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	158, // 155: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	159, // 156: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	160, // 157: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	161, // 158: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	162, // 159: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	163, // 160: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	164, // 161: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	165, // 162: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	166, // 163: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
-	167, // 164: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	168, // 165: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	169, // 166: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	170, // 167: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
-	171, // 168: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
-	172, // 169: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
-	173, // 170: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	174, // 171: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	175, // 172: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	176, // 173: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	177, // 174: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	178, // 175: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	179, // 176: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 177: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	180, // 178: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	181, // 179: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	182, // 180: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	183, // 181: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 182: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	5,   // 183: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 184: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 185: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 186: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 187: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 188: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 189: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 190: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 191: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	184, // 192: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	185, // 193: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	186, // 194: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	187, // 195: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	188, // 196: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	188, // 197: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	189, // 198: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	190, // 199: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	191, // 200: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	192, // 201: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	188, // 202: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	193, // 203: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	194, // 204: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	195, // 205: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	196, // 206: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	197, // 207: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	198, // 208: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	199, // 209: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	200, // 210: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	201, // 211: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	202, // 212: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	203, // 213: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
-	204, // 214: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	205, // 215: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	206, // 216: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	207, // 217: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	70,  // 218: joule.v1.SettlementService.SetCountry:output_type -> joule.v1.HostLocation
-	208, // 219: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	209, // 220: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	210, // 221: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	211, // 222: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	212, // 223: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	213, // 224: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	214, // 225: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
-	215, // 226: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
-	23,  // 227: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 228: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 229: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 230: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 231: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 232: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 233: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 234: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	216, // 235: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	217, // 236: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	218, // 237: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	219, // 238: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	220, // 239: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	193, // 240: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	221, // 241: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	222, // 242: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	223, // 243: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	224, // 244: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	225, // 245: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	226, // 246: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	227, // 247: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	228, // 248: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	229, // 249: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	230, // 250: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 251: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 252: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 253: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	231, // 254: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	232, // 255: joule.v1.SettlementService.ListGateways:output_type -> joule.v1.ListGatewaysResponse
-	64,  // 256: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 257: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 258: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	233, // 259: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	233, // 260: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	233, // 261: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	234, // 262: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	235, // 263: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	236, // 264: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	237, // 265: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	238, // 266: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	238, // 267: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	239, // 268: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	240, // 269: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	241, // 270: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	242, // 271: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	243, // 272: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	244, // 273: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	245, // 274: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	246, // 275: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	247, // 276: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	248, // 277: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	249, // 278: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	250, // 279: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	251, // 280: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	252, // 281: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	253, // 282: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	254, // 283: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	255, // 284: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	256, // 285: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	257, // 286: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	258, // 287: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	259, // 288: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	260, // 289: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
-	261, // 290: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	261, // 291: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	262, // 292: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	263, // 293: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
-	264, // 294: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
-	265, // 295: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
-	266, // 296: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	267, // 297: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	268, // 298: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	269, // 299: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	270, // 300: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	271, // 301: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	272, // 302: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	177, // [177:303] is the sub-list for method output_type
-	51,  // [51:177] is the sub-list for method input_type
-	51,  // [51:51] is the sub-list for extension type_name
-	51,  // [51:51] is the sub-list for extension extendee
-	0,   // [0:51] is the sub-list for field type_name
+	79,  // 38: joule.v1.GetPolicyResponse.dollar_payouts:type_name -> joule.v1.DollarPayouts
+	49,  // 39: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
+	49,  // 40: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
+	53,  // 41: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
+	54,  // 42: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
+	52,  // 43: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
+	54,  // 44: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
+	66,  // 45: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	61,  // 46: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	62,  // 47: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	71,  // 48: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	71,  // 49: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	71,  // 50: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	71,  // 51: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 52: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	80,  // 53: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	81,  // 54: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	82,  // 55: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	83,  // 56: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 57: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	84,  // 58: joule.v1.SettlementService.SuspendSupplier:input_type -> joule.v1.SuspendSupplierRequest
+	85,  // 59: joule.v1.SettlementService.ResumeSupplier:input_type -> joule.v1.ResumeSupplierRequest
+	4,   // 60: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 61: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 62: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 63: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 64: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 65: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 66: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 67: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 68: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	86,  // 69: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	87,  // 70: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	88,  // 71: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	89,  // 72: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	90,  // 73: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
+	91,  // 74: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
+	92,  // 75: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
+	93,  // 76: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
+	94,  // 77: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
+	95,  // 78: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	96,  // 79: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	97,  // 80: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	98,  // 81: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	99,  // 82: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	100, // 83: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	101, // 84: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	102, // 85: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	103, // 86: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	104, // 87: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	105, // 88: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	106, // 89: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	107, // 90: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
+	108, // 91: joule.v1.SettlementService.SetDollarPayouts:input_type -> joule.v1.SetDollarPayoutsRequest
+	109, // 92: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	110, // 93: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	111, // 94: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	112, // 95: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	113, // 96: joule.v1.SettlementService.SetCountry:input_type -> joule.v1.SetCountryRequest
+	114, // 97: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	115, // 98: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	116, // 99: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	117, // 100: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	118, // 101: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	119, // 102: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	120, // 103: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
+	121, // 104: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
+	22,  // 105: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 106: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 107: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 108: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 109: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 110: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 111: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 112: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	122, // 113: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	123, // 114: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	124, // 115: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	125, // 116: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	126, // 117: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	127, // 118: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	128, // 119: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	129, // 120: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	130, // 121: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	131, // 122: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	132, // 123: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	133, // 124: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	134, // 125: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	135, // 126: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	136, // 127: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	137, // 128: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 129: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 130: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 131: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	138, // 132: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	139, // 133: joule.v1.SettlementService.ListGateways:input_type -> joule.v1.ListGatewaysRequest
+	63,  // 134: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 135: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 136: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	140, // 137: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	141, // 138: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	142, // 139: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	143, // 140: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	144, // 141: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	145, // 142: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	146, // 143: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	147, // 144: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	148, // 145: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	149, // 146: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	150, // 147: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	151, // 148: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	152, // 149: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	153, // 150: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	154, // 151: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	155, // 152: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	156, // 153: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	157, // 154: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	158, // 155: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	159, // 156: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	160, // 157: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	161, // 158: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	162, // 159: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	163, // 160: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	164, // 161: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	165, // 162: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	166, // 163: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	167, // 164: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	168, // 165: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	169, // 166: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	170, // 167: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
+	171, // 168: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	172, // 169: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	173, // 170: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	174, // 171: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	175, // 172: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	176, // 173: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	177, // 174: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	178, // 175: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	179, // 176: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	180, // 177: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	181, // 178: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	182, // 179: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	183, // 180: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 181: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	184, // 182: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	185, // 183: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	186, // 184: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	187, // 185: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 186: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	188, // 187: joule.v1.SettlementService.SuspendSupplier:output_type -> joule.v1.SuspendSupplierResponse
+	189, // 188: joule.v1.SettlementService.ResumeSupplier:output_type -> joule.v1.ResumeSupplierResponse
+	5,   // 189: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 190: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 191: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 192: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 193: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 194: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 195: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 196: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 197: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	190, // 198: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	191, // 199: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	192, // 200: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	193, // 201: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	194, // 202: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	194, // 203: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	195, // 204: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	196, // 205: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	197, // 206: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	198, // 207: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	194, // 208: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	199, // 209: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	200, // 210: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	201, // 211: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	202, // 212: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	203, // 213: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	204, // 214: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	205, // 215: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	206, // 216: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	207, // 217: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	208, // 218: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	209, // 219: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
+	210, // 220: joule.v1.SettlementService.SetDollarPayouts:output_type -> joule.v1.SetDollarPayoutsResponse
+	211, // 221: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	212, // 222: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	213, // 223: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	214, // 224: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	70,  // 225: joule.v1.SettlementService.SetCountry:output_type -> joule.v1.HostLocation
+	215, // 226: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	216, // 227: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	217, // 228: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	218, // 229: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	219, // 230: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	220, // 231: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	221, // 232: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
+	222, // 233: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
+	23,  // 234: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 235: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 236: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 237: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 238: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 239: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 240: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 241: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	223, // 242: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	224, // 243: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	225, // 244: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	226, // 245: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	227, // 246: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	199, // 247: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	228, // 248: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	229, // 249: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	230, // 250: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	231, // 251: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	232, // 252: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	233, // 253: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	234, // 254: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	235, // 255: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	236, // 256: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	237, // 257: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 258: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 259: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 260: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	238, // 261: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	239, // 262: joule.v1.SettlementService.ListGateways:output_type -> joule.v1.ListGatewaysResponse
+	64,  // 263: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 264: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 265: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	240, // 266: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	240, // 267: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	240, // 268: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	241, // 269: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	242, // 270: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	243, // 271: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	244, // 272: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	245, // 273: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	245, // 274: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	246, // 275: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	247, // 276: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	248, // 277: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	249, // 278: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	250, // 279: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	251, // 280: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	252, // 281: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	253, // 282: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	254, // 283: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	255, // 284: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	256, // 285: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	257, // 286: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	258, // 287: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	259, // 288: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	260, // 289: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	261, // 290: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	262, // 291: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	263, // 292: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	264, // 293: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	265, // 294: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	266, // 295: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	267, // 296: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
+	268, // 297: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	268, // 298: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	269, // 299: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	270, // 300: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	271, // 301: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	272, // 302: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	273, // 303: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	274, // 304: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	275, // 305: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	276, // 306: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	277, // 307: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	278, // 308: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	279, // 309: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	181, // [181:310] is the sub-list for method output_type
+	52,  // [52:181] is the sub-list for method input_type
+	52,  // [52:52] is the sub-list for extension type_name
+	52,  // [52:52] is the sub-list for extension extendee
+	0,   // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -6104,6 +6164,9 @@ func file_joule_v1_settlement_proto_init() {
 	file_joule_v1_stake_proto_init()
 	file_joule_v1_websession_proto_init()
 	file_joule_v1_settlement_proto_msgTypes[27].OneofWrappers = []any{}
+	file_joule_v1_settlement_proto_msgTypes[30].OneofWrappers = []any{}
+	file_joule_v1_settlement_proto_msgTypes[38].OneofWrappers = []any{}
+	file_joule_v1_settlement_proto_msgTypes[46].OneofWrappers = []any{}
 	file_joule_v1_settlement_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -978,6 +978,7 @@ type GetSupplierResponse struct {
 	OpenLeases    uint32                 `protobuf:"varint,5,opt,name=open_leases,json=openLeases,proto3" json:"open_leases,omitempty"`
 	OwedNusd      int64                  `protobuf:"varint,6,opt,name=owed_nusd,json=owedNusd,proto3" json:"owed_nusd,omitempty"`              // earned and not paid yet
 	OwedWaitsFor  string                 `protobuf:"bytes,7,opt,name=owed_waits_for,json=owedWaitsFor,proto3" json:"owed_waits_for,omitempty"` // "treasury": it has too little JOULE; "rate": none is in force; empty: nothing is owed
+	Suspended     *bool                  `protobuf:"varint,8,opt,name=suspended,proto3,oneof" json:"suspended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1061,6 +1062,215 @@ func (x *GetSupplierResponse) GetOwedWaitsFor() string {
 	return ""
 }
 
+func (x *GetSupplierResponse) GetSuspended() bool {
+	if x != nil && x.Suspended != nil {
+		return *x.Suspended
+	}
+	return false
+}
+
+// SuspendSupplierRequest stops a supplier's new leases and its payouts, and drains its hosts that have tasks.
+type SuspendSupplierRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Supplier      string                 `protobuf:"bytes,2,opt,name=supplier,proto3" json:"supplier,omitempty"`
+	Why           string                 `protobuf:"bytes,3,opt,name=why,proto3" json:"why,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspendSupplierRequest) Reset() {
+	*x = SuspendSupplierRequest{}
+	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspendSupplierRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspendSupplierRequest) ProtoMessage() {}
+
+func (x *SuspendSupplierRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspendSupplierRequest.ProtoReflect.Descriptor instead.
+func (*SuspendSupplierRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SuspendSupplierRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *SuspendSupplierRequest) GetSupplier() string {
+	if x != nil {
+		return x.Supplier
+	}
+	return ""
+}
+
+func (x *SuspendSupplierRequest) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+type SuspendSupplierResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	DrainedHosts  []string               `protobuf:"bytes,1,rep,name=drained_hosts,json=drainedHosts,proto3" json:"drained_hosts,omitempty"`
+	NomadError    string                 `protobuf:"bytes,2,opt,name=nomad_error,json=nomadError,proto3" json:"nomad_error,omitempty"` // why some hosts aren't drained; the suspension holds anyway
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SuspendSupplierResponse) Reset() {
+	*x = SuspendSupplierResponse{}
+	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SuspendSupplierResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SuspendSupplierResponse) ProtoMessage() {}
+
+func (x *SuspendSupplierResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SuspendSupplierResponse.ProtoReflect.Descriptor instead.
+func (*SuspendSupplierResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SuspendSupplierResponse) GetDrainedHosts() []string {
+	if x != nil {
+		return x.DrainedHosts
+	}
+	return nil
+}
+
+func (x *SuspendSupplierResponse) GetNomadError() string {
+	if x != nil {
+		return x.NomadError
+	}
+	return ""
+}
+
+// ResumeSupplierRequest ends a suspension. It cancels no drain.
+type ResumeSupplierRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Supplier      string                 `protobuf:"bytes,2,opt,name=supplier,proto3" json:"supplier,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeSupplierRequest) Reset() {
+	*x = ResumeSupplierRequest{}
+	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeSupplierRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeSupplierRequest) ProtoMessage() {}
+
+func (x *ResumeSupplierRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeSupplierRequest.ProtoReflect.Descriptor instead.
+func (*ResumeSupplierRequest) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ResumeSupplierRequest) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *ResumeSupplierRequest) GetSupplier() string {
+	if x != nil {
+		return x.Supplier
+	}
+	return ""
+}
+
+type ResumeSupplierResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeSupplierResponse) Reset() {
+	*x = ResumeSupplierResponse{}
+	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeSupplierResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeSupplierResponse) ProtoMessage() {}
+
+func (x *ResumeSupplierResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeSupplierResponse.ProtoReflect.Descriptor instead.
+func (*ResumeSupplierResponse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{21}
+}
+
 // FineRule is the line of the schedule for one reason.
 type FineRule struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1075,7 +1285,7 @@ type FineRule struct {
 
 func (x *FineRule) Reset() {
 	*x = FineRule{}
-	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	mi := &file_joule_v1_stake_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1087,7 +1297,7 @@ func (x *FineRule) String() string {
 func (*FineRule) ProtoMessage() {}
 
 func (x *FineRule) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[18]
+	mi := &file_joule_v1_stake_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1100,7 +1310,7 @@ func (x *FineRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineRule.ProtoReflect.Descriptor instead.
 func (*FineRule) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FineRule) GetReason() string {
@@ -1151,7 +1361,7 @@ type FineSchedule struct {
 
 func (x *FineSchedule) Reset() {
 	*x = FineSchedule{}
-	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	mi := &file_joule_v1_stake_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1373,7 @@ func (x *FineSchedule) String() string {
 func (*FineSchedule) ProtoMessage() {}
 
 func (x *FineSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[19]
+	mi := &file_joule_v1_stake_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1386,7 @@ func (x *FineSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineSchedule.ProtoReflect.Descriptor instead.
 func (*FineSchedule) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FineSchedule) GetAppealMs() uint64 {
@@ -1217,7 +1427,7 @@ type SetFineScheduleRequest struct {
 
 func (x *SetFineScheduleRequest) Reset() {
 	*x = SetFineScheduleRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	mi := &file_joule_v1_stake_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1439,7 @@ func (x *SetFineScheduleRequest) String() string {
 func (*SetFineScheduleRequest) ProtoMessage() {}
 
 func (x *SetFineScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[20]
+	mi := &file_joule_v1_stake_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1452,7 @@ func (x *SetFineScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFineScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetFineScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetFineScheduleRequest) GetKey() string {
@@ -1267,7 +1477,7 @@ type SetFineScheduleResponse struct {
 
 func (x *SetFineScheduleResponse) Reset() {
 	*x = SetFineScheduleResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	mi := &file_joule_v1_stake_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1279,7 +1489,7 @@ func (x *SetFineScheduleResponse) String() string {
 func (*SetFineScheduleResponse) ProtoMessage() {}
 
 func (x *SetFineScheduleResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[21]
+	mi := &file_joule_v1_stake_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1292,7 +1502,7 @@ func (x *SetFineScheduleResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetFineScheduleResponse.ProtoReflect.Descriptor instead.
 func (*SetFineScheduleResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{25}
 }
 
 // FineCase is an offence: who, what, and how that is known.
@@ -1308,7 +1518,7 @@ type FineCase struct {
 
 func (x *FineCase) Reset() {
 	*x = FineCase{}
-	mi := &file_joule_v1_stake_proto_msgTypes[22]
+	mi := &file_joule_v1_stake_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1530,7 @@ func (x *FineCase) String() string {
 func (*FineCase) ProtoMessage() {}
 
 func (x *FineCase) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[22]
+	mi := &file_joule_v1_stake_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1543,7 @@ func (x *FineCase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FineCase.ProtoReflect.Descriptor instead.
 func (*FineCase) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *FineCase) GetSupplier() string {
@@ -1375,7 +1585,7 @@ type Evidence struct {
 
 func (x *Evidence) Reset() {
 	*x = Evidence{}
-	mi := &file_joule_v1_stake_proto_msgTypes[23]
+	mi := &file_joule_v1_stake_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1597,7 @@ func (x *Evidence) String() string {
 func (*Evidence) ProtoMessage() {}
 
 func (x *Evidence) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[23]
+	mi := &file_joule_v1_stake_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1610,7 @@ func (x *Evidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Evidence.ProtoReflect.Descriptor instead.
 func (*Evidence) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{23}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Evidence) GetEntry() uint64 {
@@ -1441,7 +1651,7 @@ type FinePlan struct {
 
 func (x *FinePlan) Reset() {
 	*x = FinePlan{}
-	mi := &file_joule_v1_stake_proto_msgTypes[24]
+	mi := &file_joule_v1_stake_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1663,7 @@ func (x *FinePlan) String() string {
 func (*FinePlan) ProtoMessage() {}
 
 func (x *FinePlan) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[24]
+	mi := &file_joule_v1_stake_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1676,7 @@ func (x *FinePlan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinePlan.ProtoReflect.Descriptor instead.
 func (*FinePlan) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{24}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FinePlan) GetSupplier() string {
@@ -1600,7 +1810,7 @@ type Fine struct {
 
 func (x *Fine) Reset() {
 	*x = Fine{}
-	mi := &file_joule_v1_stake_proto_msgTypes[25]
+	mi := &file_joule_v1_stake_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1822,7 @@ func (x *Fine) String() string {
 func (*Fine) ProtoMessage() {}
 
 func (x *Fine) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[25]
+	mi := &file_joule_v1_stake_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1835,7 @@ func (x *Fine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fine.ProtoReflect.Descriptor instead.
 func (*Fine) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{25}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Fine) GetId() uint32 {
@@ -1750,7 +1960,7 @@ type IssueFineRequest struct {
 
 func (x *IssueFineRequest) Reset() {
 	*x = IssueFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[26]
+	mi := &file_joule_v1_stake_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1762,7 +1972,7 @@ func (x *IssueFineRequest) String() string {
 func (*IssueFineRequest) ProtoMessage() {}
 
 func (x *IssueFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[26]
+	mi := &file_joule_v1_stake_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1775,7 +1985,7 @@ func (x *IssueFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueFineRequest.ProtoReflect.Descriptor instead.
 func (*IssueFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{26}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *IssueFineRequest) GetKey() string {
@@ -1801,7 +2011,7 @@ type IssueFineResponse struct {
 
 func (x *IssueFineResponse) Reset() {
 	*x = IssueFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[27]
+	mi := &file_joule_v1_stake_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2023,7 @@ func (x *IssueFineResponse) String() string {
 func (*IssueFineResponse) ProtoMessage() {}
 
 func (x *IssueFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[27]
+	mi := &file_joule_v1_stake_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2036,7 @@ func (x *IssueFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueFineResponse.ProtoReflect.Descriptor instead.
 func (*IssueFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{27}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *IssueFineResponse) GetFine() *Fine {
@@ -1847,7 +2057,7 @@ type ProposeFineRequest struct {
 
 func (x *ProposeFineRequest) Reset() {
 	*x = ProposeFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[28]
+	mi := &file_joule_v1_stake_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1859,7 +2069,7 @@ func (x *ProposeFineRequest) String() string {
 func (*ProposeFineRequest) ProtoMessage() {}
 
 func (x *ProposeFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[28]
+	mi := &file_joule_v1_stake_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1872,7 +2082,7 @@ func (x *ProposeFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeFineRequest.ProtoReflect.Descriptor instead.
 func (*ProposeFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{28}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ProposeFineRequest) GetKey() string {
@@ -1905,7 +2115,7 @@ type ProposeFineResponse struct {
 
 func (x *ProposeFineResponse) Reset() {
 	*x = ProposeFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[29]
+	mi := &file_joule_v1_stake_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +2127,7 @@ func (x *ProposeFineResponse) String() string {
 func (*ProposeFineResponse) ProtoMessage() {}
 
 func (x *ProposeFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[29]
+	mi := &file_joule_v1_stake_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2140,7 @@ func (x *ProposeFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProposeFineResponse.ProtoReflect.Descriptor instead.
 func (*ProposeFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{29}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ProposeFineResponse) GetFine() *Fine {
@@ -1950,7 +2160,7 @@ type ApproveFineRequest struct {
 
 func (x *ApproveFineRequest) Reset() {
 	*x = ApproveFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[30]
+	mi := &file_joule_v1_stake_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +2172,7 @@ func (x *ApproveFineRequest) String() string {
 func (*ApproveFineRequest) ProtoMessage() {}
 
 func (x *ApproveFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[30]
+	mi := &file_joule_v1_stake_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +2185,7 @@ func (x *ApproveFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveFineRequest.ProtoReflect.Descriptor instead.
 func (*ApproveFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{30}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *ApproveFineRequest) GetKey() string {
@@ -2001,7 +2211,7 @@ type ApproveFineResponse struct {
 
 func (x *ApproveFineResponse) Reset() {
 	*x = ApproveFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[31]
+	mi := &file_joule_v1_stake_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2013,7 +2223,7 @@ func (x *ApproveFineResponse) String() string {
 func (*ApproveFineResponse) ProtoMessage() {}
 
 func (x *ApproveFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[31]
+	mi := &file_joule_v1_stake_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2026,7 +2236,7 @@ func (x *ApproveFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApproveFineResponse.ProtoReflect.Descriptor instead.
 func (*ApproveFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{31}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ApproveFineResponse) GetFine() *Fine {
@@ -2048,7 +2258,7 @@ type AppealFineRequest struct {
 
 func (x *AppealFineRequest) Reset() {
 	*x = AppealFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[32]
+	mi := &file_joule_v1_stake_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2270,7 @@ func (x *AppealFineRequest) String() string {
 func (*AppealFineRequest) ProtoMessage() {}
 
 func (x *AppealFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[32]
+	mi := &file_joule_v1_stake_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2283,7 @@ func (x *AppealFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppealFineRequest.ProtoReflect.Descriptor instead.
 func (*AppealFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{32}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AppealFineRequest) GetKey() string {
@@ -2113,7 +2323,7 @@ type AppealFineResponse struct {
 
 func (x *AppealFineResponse) Reset() {
 	*x = AppealFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[33]
+	mi := &file_joule_v1_stake_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2125,7 +2335,7 @@ func (x *AppealFineResponse) String() string {
 func (*AppealFineResponse) ProtoMessage() {}
 
 func (x *AppealFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[33]
+	mi := &file_joule_v1_stake_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2138,7 +2348,7 @@ func (x *AppealFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppealFineResponse.ProtoReflect.Descriptor instead.
 func (*AppealFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{33}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AppealFineResponse) GetFine() *Fine {
@@ -2159,7 +2369,7 @@ type VoidFineRequest struct {
 
 func (x *VoidFineRequest) Reset() {
 	*x = VoidFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[34]
+	mi := &file_joule_v1_stake_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2171,7 +2381,7 @@ func (x *VoidFineRequest) String() string {
 func (*VoidFineRequest) ProtoMessage() {}
 
 func (x *VoidFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[34]
+	mi := &file_joule_v1_stake_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2184,7 +2394,7 @@ func (x *VoidFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoidFineRequest.ProtoReflect.Descriptor instead.
 func (*VoidFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{34}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *VoidFineRequest) GetKey() string {
@@ -2217,7 +2427,7 @@ type VoidFineResponse struct {
 
 func (x *VoidFineResponse) Reset() {
 	*x = VoidFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[35]
+	mi := &file_joule_v1_stake_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2439,7 @@ func (x *VoidFineResponse) String() string {
 func (*VoidFineResponse) ProtoMessage() {}
 
 func (x *VoidFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[35]
+	mi := &file_joule_v1_stake_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2452,7 @@ func (x *VoidFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoidFineResponse.ProtoReflect.Descriptor instead.
 func (*VoidFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{35}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *VoidFineResponse) GetFine() *Fine {
@@ -2263,7 +2473,7 @@ type SimulateFineRequest struct {
 
 func (x *SimulateFineRequest) Reset() {
 	*x = SimulateFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[36]
+	mi := &file_joule_v1_stake_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2485,7 @@ func (x *SimulateFineRequest) String() string {
 func (*SimulateFineRequest) ProtoMessage() {}
 
 func (x *SimulateFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[36]
+	mi := &file_joule_v1_stake_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2498,7 @@ func (x *SimulateFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateFineRequest.ProtoReflect.Descriptor instead.
 func (*SimulateFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{36}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SimulateFineRequest) GetCase() *FineCase {
@@ -2314,7 +2524,7 @@ type SimulateFineResponse struct {
 
 func (x *SimulateFineResponse) Reset() {
 	*x = SimulateFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[37]
+	mi := &file_joule_v1_stake_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2326,7 +2536,7 @@ func (x *SimulateFineResponse) String() string {
 func (*SimulateFineResponse) ProtoMessage() {}
 
 func (x *SimulateFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[37]
+	mi := &file_joule_v1_stake_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2339,7 +2549,7 @@ func (x *SimulateFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SimulateFineResponse.ProtoReflect.Descriptor instead.
 func (*SimulateFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{37}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SimulateFineResponse) GetPlan() *FinePlan {
@@ -2358,7 +2568,7 @@ type GetFineRequest struct {
 
 func (x *GetFineRequest) Reset() {
 	*x = GetFineRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[38]
+	mi := &file_joule_v1_stake_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2370,7 +2580,7 @@ func (x *GetFineRequest) String() string {
 func (*GetFineRequest) ProtoMessage() {}
 
 func (x *GetFineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[38]
+	mi := &file_joule_v1_stake_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2383,7 +2593,7 @@ func (x *GetFineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFineRequest.ProtoReflect.Descriptor instead.
 func (*GetFineRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{38}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *GetFineRequest) GetFineId() uint32 {
@@ -2402,7 +2612,7 @@ type GetFineResponse struct {
 
 func (x *GetFineResponse) Reset() {
 	*x = GetFineResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[39]
+	mi := &file_joule_v1_stake_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2414,7 +2624,7 @@ func (x *GetFineResponse) String() string {
 func (*GetFineResponse) ProtoMessage() {}
 
 func (x *GetFineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[39]
+	mi := &file_joule_v1_stake_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2427,7 +2637,7 @@ func (x *GetFineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFineResponse.ProtoReflect.Descriptor instead.
 func (*GetFineResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{39}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetFineResponse) GetFine() *Fine {
@@ -2450,7 +2660,7 @@ type ListFinesRequest struct {
 
 func (x *ListFinesRequest) Reset() {
 	*x = ListFinesRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[40]
+	mi := &file_joule_v1_stake_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2462,7 +2672,7 @@ func (x *ListFinesRequest) String() string {
 func (*ListFinesRequest) ProtoMessage() {}
 
 func (x *ListFinesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[40]
+	mi := &file_joule_v1_stake_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2475,7 +2685,7 @@ func (x *ListFinesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinesRequest.ProtoReflect.Descriptor instead.
 func (*ListFinesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{40}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListFinesRequest) GetSupplier() string {
@@ -2523,7 +2733,7 @@ type ListFinesResponse struct {
 
 func (x *ListFinesResponse) Reset() {
 	*x = ListFinesResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[41]
+	mi := &file_joule_v1_stake_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2535,7 +2745,7 @@ func (x *ListFinesResponse) String() string {
 func (*ListFinesResponse) ProtoMessage() {}
 
 func (x *ListFinesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[41]
+	mi := &file_joule_v1_stake_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2548,7 +2758,7 @@ func (x *ListFinesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinesResponse.ProtoReflect.Descriptor instead.
 func (*ListFinesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{41}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListFinesResponse) GetFines() []*Fine {
@@ -2580,7 +2790,7 @@ type Offence struct {
 
 func (x *Offence) Reset() {
 	*x = Offence{}
-	mi := &file_joule_v1_stake_proto_msgTypes[42]
+	mi := &file_joule_v1_stake_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2592,7 +2802,7 @@ func (x *Offence) String() string {
 func (*Offence) ProtoMessage() {}
 
 func (x *Offence) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[42]
+	mi := &file_joule_v1_stake_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2605,7 +2815,7 @@ func (x *Offence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Offence.ProtoReflect.Descriptor instead.
 func (*Offence) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{42}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Offence) GetId() uint32 {
@@ -2661,7 +2871,7 @@ type ListOffencesRequest struct {
 
 func (x *ListOffencesRequest) Reset() {
 	*x = ListOffencesRequest{}
-	mi := &file_joule_v1_stake_proto_msgTypes[43]
+	mi := &file_joule_v1_stake_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2673,7 +2883,7 @@ func (x *ListOffencesRequest) String() string {
 func (*ListOffencesRequest) ProtoMessage() {}
 
 func (x *ListOffencesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[43]
+	mi := &file_joule_v1_stake_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2686,7 +2896,7 @@ func (x *ListOffencesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOffencesRequest.ProtoReflect.Descriptor instead.
 func (*ListOffencesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{43}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListOffencesRequest) GetOpenOnly() bool {
@@ -2720,7 +2930,7 @@ type ListOffencesResponse struct {
 
 func (x *ListOffencesResponse) Reset() {
 	*x = ListOffencesResponse{}
-	mi := &file_joule_v1_stake_proto_msgTypes[44]
+	mi := &file_joule_v1_stake_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2732,7 +2942,7 @@ func (x *ListOffencesResponse) String() string {
 func (*ListOffencesResponse) ProtoMessage() {}
 
 func (x *ListOffencesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_stake_proto_msgTypes[44]
+	mi := &file_joule_v1_stake_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2745,7 +2955,7 @@ func (x *ListOffencesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOffencesResponse.ProtoReflect.Descriptor instead.
 func (*ListOffencesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_stake_proto_rawDescGZIP(), []int{44}
+	return file_joule_v1_stake_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListOffencesResponse) GetOffences() []*Offence {
@@ -2827,7 +3037,7 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	"\tunbonding\x18\x01 \x01(\v2\x13.joule.v1.UnbondingR\tunbonding\x12%\n" +
 	"\x05stake\x18\x02 \x01(\v2\x0f.joule.v1.StakeR\x05stake\"0\n" +
 	"\x12GetSupplierRequest\x12\x1a\n" +
-	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\x90\x02\n" +
+	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\xc1\x02\n" +
 	"\x13GetSupplierResponse\x12\x1a\n" +
 	"\bsupplier\x18\x01 \x01(\tR\bsupplier\x12\x1d\n" +
 	"\n" +
@@ -2839,7 +3049,22 @@ const file_joule_v1_stake_proto_rawDesc = "" +
 	"\vopen_leases\x18\x05 \x01(\rR\n" +
 	"openLeases\x12\x1b\n" +
 	"\towed_nusd\x18\x06 \x01(\x03R\bowedNusd\x12$\n" +
-	"\x0eowed_waits_for\x18\a \x01(\tR\fowedWaitsFor\"\x91\x01\n" +
+	"\x0eowed_waits_for\x18\a \x01(\tR\fowedWaitsFor\x12!\n" +
+	"\tsuspended\x18\b \x01(\bH\x00R\tsuspended\x88\x01\x01B\f\n" +
+	"\n" +
+	"_suspended\"X\n" +
+	"\x16SuspendSupplierRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x10\n" +
+	"\x03why\x18\x03 \x01(\tR\x03why\"_\n" +
+	"\x17SuspendSupplierResponse\x12#\n" +
+	"\rdrained_hosts\x18\x01 \x03(\tR\fdrainedHosts\x12\x1f\n" +
+	"\vnomad_error\x18\x02 \x01(\tR\n" +
+	"nomadError\"E\n" +
+	"\x15ResumeSupplierRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x1a\n" +
+	"\bsupplier\x18\x02 \x01(\tR\bsupplier\"\x18\n" +
+	"\x16ResumeSupplierResponse\"\x91\x01\n" +
 	"\bFineRule\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x1b\n" +
 	"\tshare_ppm\x18\x02 \x01(\rR\bsharePpm\x12\x14\n" +
@@ -2978,7 +3203,7 @@ func file_joule_v1_stake_proto_rawDescGZIP() []byte {
 	return file_joule_v1_stake_proto_rawDescData
 }
 
-var file_joule_v1_stake_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_joule_v1_stake_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_joule_v1_stake_proto_goTypes = []any{
 	(*StakePolicy)(nil),             // 0: joule.v1.StakePolicy
 	(*SetStakePolicyRequest)(nil),   // 1: joule.v1.SetStakePolicyRequest
@@ -2998,33 +3223,37 @@ var file_joule_v1_stake_proto_goTypes = []any{
 	(*UnbondResponse)(nil),          // 15: joule.v1.UnbondResponse
 	(*GetSupplierRequest)(nil),      // 16: joule.v1.GetSupplierRequest
 	(*GetSupplierResponse)(nil),     // 17: joule.v1.GetSupplierResponse
-	(*FineRule)(nil),                // 18: joule.v1.FineRule
-	(*FineSchedule)(nil),            // 19: joule.v1.FineSchedule
-	(*SetFineScheduleRequest)(nil),  // 20: joule.v1.SetFineScheduleRequest
-	(*SetFineScheduleResponse)(nil), // 21: joule.v1.SetFineScheduleResponse
-	(*FineCase)(nil),                // 22: joule.v1.FineCase
-	(*Evidence)(nil),                // 23: joule.v1.Evidence
-	(*FinePlan)(nil),                // 24: joule.v1.FinePlan
-	(*Fine)(nil),                    // 25: joule.v1.Fine
-	(*IssueFineRequest)(nil),        // 26: joule.v1.IssueFineRequest
-	(*IssueFineResponse)(nil),       // 27: joule.v1.IssueFineResponse
-	(*ProposeFineRequest)(nil),      // 28: joule.v1.ProposeFineRequest
-	(*ProposeFineResponse)(nil),     // 29: joule.v1.ProposeFineResponse
-	(*ApproveFineRequest)(nil),      // 30: joule.v1.ApproveFineRequest
-	(*ApproveFineResponse)(nil),     // 31: joule.v1.ApproveFineResponse
-	(*AppealFineRequest)(nil),       // 32: joule.v1.AppealFineRequest
-	(*AppealFineResponse)(nil),      // 33: joule.v1.AppealFineResponse
-	(*VoidFineRequest)(nil),         // 34: joule.v1.VoidFineRequest
-	(*VoidFineResponse)(nil),        // 35: joule.v1.VoidFineResponse
-	(*SimulateFineRequest)(nil),     // 36: joule.v1.SimulateFineRequest
-	(*SimulateFineResponse)(nil),    // 37: joule.v1.SimulateFineResponse
-	(*GetFineRequest)(nil),          // 38: joule.v1.GetFineRequest
-	(*GetFineResponse)(nil),         // 39: joule.v1.GetFineResponse
-	(*ListFinesRequest)(nil),        // 40: joule.v1.ListFinesRequest
-	(*ListFinesResponse)(nil),       // 41: joule.v1.ListFinesResponse
-	(*Offence)(nil),                 // 42: joule.v1.Offence
-	(*ListOffencesRequest)(nil),     // 43: joule.v1.ListOffencesRequest
-	(*ListOffencesResponse)(nil),    // 44: joule.v1.ListOffencesResponse
+	(*SuspendSupplierRequest)(nil),  // 18: joule.v1.SuspendSupplierRequest
+	(*SuspendSupplierResponse)(nil), // 19: joule.v1.SuspendSupplierResponse
+	(*ResumeSupplierRequest)(nil),   // 20: joule.v1.ResumeSupplierRequest
+	(*ResumeSupplierResponse)(nil),  // 21: joule.v1.ResumeSupplierResponse
+	(*FineRule)(nil),                // 22: joule.v1.FineRule
+	(*FineSchedule)(nil),            // 23: joule.v1.FineSchedule
+	(*SetFineScheduleRequest)(nil),  // 24: joule.v1.SetFineScheduleRequest
+	(*SetFineScheduleResponse)(nil), // 25: joule.v1.SetFineScheduleResponse
+	(*FineCase)(nil),                // 26: joule.v1.FineCase
+	(*Evidence)(nil),                // 27: joule.v1.Evidence
+	(*FinePlan)(nil),                // 28: joule.v1.FinePlan
+	(*Fine)(nil),                    // 29: joule.v1.Fine
+	(*IssueFineRequest)(nil),        // 30: joule.v1.IssueFineRequest
+	(*IssueFineResponse)(nil),       // 31: joule.v1.IssueFineResponse
+	(*ProposeFineRequest)(nil),      // 32: joule.v1.ProposeFineRequest
+	(*ProposeFineResponse)(nil),     // 33: joule.v1.ProposeFineResponse
+	(*ApproveFineRequest)(nil),      // 34: joule.v1.ApproveFineRequest
+	(*ApproveFineResponse)(nil),     // 35: joule.v1.ApproveFineResponse
+	(*AppealFineRequest)(nil),       // 36: joule.v1.AppealFineRequest
+	(*AppealFineResponse)(nil),      // 37: joule.v1.AppealFineResponse
+	(*VoidFineRequest)(nil),         // 38: joule.v1.VoidFineRequest
+	(*VoidFineResponse)(nil),        // 39: joule.v1.VoidFineResponse
+	(*SimulateFineRequest)(nil),     // 40: joule.v1.SimulateFineRequest
+	(*SimulateFineResponse)(nil),    // 41: joule.v1.SimulateFineResponse
+	(*GetFineRequest)(nil),          // 42: joule.v1.GetFineRequest
+	(*GetFineResponse)(nil),         // 43: joule.v1.GetFineResponse
+	(*ListFinesRequest)(nil),        // 44: joule.v1.ListFinesRequest
+	(*ListFinesResponse)(nil),       // 45: joule.v1.ListFinesResponse
+	(*Offence)(nil),                 // 46: joule.v1.Offence
+	(*ListOffencesRequest)(nil),     // 47: joule.v1.ListOffencesRequest
+	(*ListOffencesResponse)(nil),    // 48: joule.v1.ListOffencesResponse
 }
 var file_joule_v1_stake_proto_depIdxs = []int32{
 	0,  // 0: joule.v1.SetStakePolicyRequest.policy:type_name -> joule.v1.StakePolicy
@@ -3035,24 +3264,24 @@ var file_joule_v1_stake_proto_depIdxs = []int32{
 	6,  // 5: joule.v1.UnbondResponse.stake:type_name -> joule.v1.Stake
 	6,  // 6: joule.v1.GetSupplierResponse.stake:type_name -> joule.v1.Stake
 	7,  // 7: joule.v1.GetSupplierResponse.unbondings:type_name -> joule.v1.Unbonding
-	18, // 8: joule.v1.FineSchedule.rules:type_name -> joule.v1.FineRule
-	19, // 9: joule.v1.SetFineScheduleRequest.schedule:type_name -> joule.v1.FineSchedule
-	23, // 10: joule.v1.FineCase.evidence:type_name -> joule.v1.Evidence
-	22, // 11: joule.v1.Fine.case:type_name -> joule.v1.FineCase
-	24, // 12: joule.v1.Fine.plan:type_name -> joule.v1.FinePlan
-	22, // 13: joule.v1.IssueFineRequest.case:type_name -> joule.v1.FineCase
-	25, // 14: joule.v1.IssueFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 15: joule.v1.ProposeFineRequest.case:type_name -> joule.v1.FineCase
-	25, // 16: joule.v1.ProposeFineResponse.fine:type_name -> joule.v1.Fine
-	25, // 17: joule.v1.ApproveFineResponse.fine:type_name -> joule.v1.Fine
-	25, // 18: joule.v1.AppealFineResponse.fine:type_name -> joule.v1.Fine
-	25, // 19: joule.v1.VoidFineResponse.fine:type_name -> joule.v1.Fine
-	22, // 20: joule.v1.SimulateFineRequest.case:type_name -> joule.v1.FineCase
-	24, // 21: joule.v1.SimulateFineResponse.plan:type_name -> joule.v1.FinePlan
-	25, // 22: joule.v1.GetFineResponse.fine:type_name -> joule.v1.Fine
-	25, // 23: joule.v1.ListFinesResponse.fines:type_name -> joule.v1.Fine
-	23, // 24: joule.v1.Offence.evidence:type_name -> joule.v1.Evidence
-	42, // 25: joule.v1.ListOffencesResponse.offences:type_name -> joule.v1.Offence
+	22, // 8: joule.v1.FineSchedule.rules:type_name -> joule.v1.FineRule
+	23, // 9: joule.v1.SetFineScheduleRequest.schedule:type_name -> joule.v1.FineSchedule
+	27, // 10: joule.v1.FineCase.evidence:type_name -> joule.v1.Evidence
+	26, // 11: joule.v1.Fine.case:type_name -> joule.v1.FineCase
+	28, // 12: joule.v1.Fine.plan:type_name -> joule.v1.FinePlan
+	26, // 13: joule.v1.IssueFineRequest.case:type_name -> joule.v1.FineCase
+	29, // 14: joule.v1.IssueFineResponse.fine:type_name -> joule.v1.Fine
+	26, // 15: joule.v1.ProposeFineRequest.case:type_name -> joule.v1.FineCase
+	29, // 16: joule.v1.ProposeFineResponse.fine:type_name -> joule.v1.Fine
+	29, // 17: joule.v1.ApproveFineResponse.fine:type_name -> joule.v1.Fine
+	29, // 18: joule.v1.AppealFineResponse.fine:type_name -> joule.v1.Fine
+	29, // 19: joule.v1.VoidFineResponse.fine:type_name -> joule.v1.Fine
+	26, // 20: joule.v1.SimulateFineRequest.case:type_name -> joule.v1.FineCase
+	28, // 21: joule.v1.SimulateFineResponse.plan:type_name -> joule.v1.FinePlan
+	29, // 22: joule.v1.GetFineResponse.fine:type_name -> joule.v1.Fine
+	29, // 23: joule.v1.ListFinesResponse.fines:type_name -> joule.v1.Fine
+	27, // 24: joule.v1.Offence.evidence:type_name -> joule.v1.Evidence
+	46, // 25: joule.v1.ListOffencesResponse.offences:type_name -> joule.v1.Offence
 	26, // [26:26] is the sub-list for method output_type
 	26, // [26:26] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
@@ -3065,13 +3294,14 @@ func file_joule_v1_stake_proto_init() {
 	if File_joule_v1_stake_proto != nil {
 		return
 	}
+	file_joule_v1_stake_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_stake_proto_rawDesc), len(file_joule_v1_stake_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   45,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -51,6 +51,12 @@ const (
 	// SettlementServiceCreateSupplierProcedure is the fully-qualified name of the SettlementService's
 	// CreateSupplier RPC.
 	SettlementServiceCreateSupplierProcedure = "/joule.v1.SettlementService/CreateSupplier"
+	// SettlementServiceSuspendSupplierProcedure is the fully-qualified name of the SettlementService's
+	// SuspendSupplier RPC.
+	SettlementServiceSuspendSupplierProcedure = "/joule.v1.SettlementService/SuspendSupplier"
+	// SettlementServiceResumeSupplierProcedure is the fully-qualified name of the SettlementService's
+	// ResumeSupplier RPC.
+	SettlementServiceResumeSupplierProcedure = "/joule.v1.SettlementService/ResumeSupplier"
 	// SettlementServiceEnrollHostProcedure is the fully-qualified name of the SettlementService's
 	// EnrollHost RPC.
 	SettlementServiceEnrollHostProcedure = "/joule.v1.SettlementService/EnrollHost"
@@ -143,6 +149,9 @@ const (
 	// SettlementServiceSetEarnedStakeProcedure is the fully-qualified name of the SettlementService's
 	// SetEarnedStake RPC.
 	SettlementServiceSetEarnedStakeProcedure = "/joule.v1.SettlementService/SetEarnedStake"
+	// SettlementServiceSetDollarPayoutsProcedure is the fully-qualified name of the SettlementService's
+	// SetDollarPayouts RPC.
+	SettlementServiceSetDollarPayoutsProcedure = "/joule.v1.SettlementService/SetDollarPayouts"
 	// SettlementServiceBondProcedure is the fully-qualified name of the SettlementService's Bond RPC.
 	SettlementServiceBondProcedure = "/joule.v1.SettlementService/Bond"
 	// SettlementServiceUnbondProcedure is the fully-qualified name of the SettlementService's Unbond
@@ -419,6 +428,8 @@ type SettlementServiceClient interface {
 	CloseCustomer(context.Context, *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error)
 	SetCreditLine(context.Context, *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error)
 	CreateSupplier(context.Context, *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error)
+	SuspendSupplier(context.Context, *v1.SuspendSupplierRequest) (*v1.SuspendSupplierResponse, error)
+	ResumeSupplier(context.Context, *v1.ResumeSupplierRequest) (*v1.ResumeSupplierResponse, error)
 	EnrollHost(context.Context, *v1.EnrollHostRequest) (*v1.EnrollHostResponse, error)
 	SetOffer(context.Context, *v1.SetOfferRequest) (*v1.SetOfferResponse, error)
 	SetRate(context.Context, *v1.SetRateRequest) (*v1.SetRateResponse, error)
@@ -450,6 +461,7 @@ type SettlementServiceClient interface {
 	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
 	SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error)
+	SetDollarPayouts(context.Context, *v1.SetDollarPayoutsRequest) (*v1.SetDollarPayoutsResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
@@ -606,6 +618,18 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceCreateSupplierProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("CreateSupplier")),
+			connect.WithClientOptions(opts...),
+		),
+		suspendSupplier: connect.NewClient[v1.SuspendSupplierRequest, v1.SuspendSupplierResponse](
+			httpClient,
+			baseURL+SettlementServiceSuspendSupplierProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SuspendSupplier")),
+			connect.WithClientOptions(opts...),
+		),
+		resumeSupplier: connect.NewClient[v1.ResumeSupplierRequest, v1.ResumeSupplierResponse](
+			httpClient,
+			baseURL+SettlementServiceResumeSupplierProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("ResumeSupplier")),
 			connect.WithClientOptions(opts...),
 		),
 		enrollHost: connect.NewClient[v1.EnrollHostRequest, v1.EnrollHostResponse](
@@ -792,6 +816,12 @@ func NewSettlementServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			httpClient,
 			baseURL+SettlementServiceSetEarnedStakeProcedure,
 			connect.WithSchema(settlementServiceMethods.ByName("SetEarnedStake")),
+			connect.WithClientOptions(opts...),
+		),
+		setDollarPayouts: connect.NewClient[v1.SetDollarPayoutsRequest, v1.SetDollarPayoutsResponse](
+			httpClient,
+			baseURL+SettlementServiceSetDollarPayoutsProcedure,
+			connect.WithSchema(settlementServiceMethods.ByName("SetDollarPayouts")),
 			connect.WithClientOptions(opts...),
 		),
 		bond: connect.NewClient[v1.BondRequest, v1.BondResponse](
@@ -1339,6 +1369,8 @@ type settlementServiceClient struct {
 	closeCustomer       *connect.Client[v1.CloseCustomerRequest, v1.CloseCustomerResponse]
 	setCreditLine       *connect.Client[v1.SetCreditLineRequest, v1.SetCreditLineResponse]
 	createSupplier      *connect.Client[v1.CreateSupplierRequest, v1.CreateSupplierResponse]
+	suspendSupplier     *connect.Client[v1.SuspendSupplierRequest, v1.SuspendSupplierResponse]
+	resumeSupplier      *connect.Client[v1.ResumeSupplierRequest, v1.ResumeSupplierResponse]
 	enrollHost          *connect.Client[v1.EnrollHostRequest, v1.EnrollHostResponse]
 	setOffer            *connect.Client[v1.SetOfferRequest, v1.SetOfferResponse]
 	setRate             *connect.Client[v1.SetRateRequest, v1.SetRateResponse]
@@ -1370,6 +1402,7 @@ type settlementServiceClient struct {
 	writeOffDebt        *connect.Client[v1.WriteOffDebtRequest, v1.WriteOffDebtResponse]
 	setStakePolicy      *connect.Client[v1.SetStakePolicyRequest, v1.SetStakePolicyResponse]
 	setEarnedStake      *connect.Client[v1.SetEarnedStakeRequest, v1.SetEarnedStakeResponse]
+	setDollarPayouts    *connect.Client[v1.SetDollarPayoutsRequest, v1.SetDollarPayoutsResponse]
 	bond                *connect.Client[v1.BondRequest, v1.BondResponse]
 	unbond              *connect.Client[v1.UnbondRequest, v1.UnbondResponse]
 	buyStake            *connect.Client[v1.BuyStakeRequest, v1.BuyStakeResponse]
@@ -1509,6 +1542,24 @@ func (c *settlementServiceClient) SetCreditLine(ctx context.Context, req *v1.Set
 // CreateSupplier calls joule.v1.SettlementService.CreateSupplier.
 func (c *settlementServiceClient) CreateSupplier(ctx context.Context, req *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error) {
 	response, err := c.createSupplier.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SuspendSupplier calls joule.v1.SettlementService.SuspendSupplier.
+func (c *settlementServiceClient) SuspendSupplier(ctx context.Context, req *v1.SuspendSupplierRequest) (*v1.SuspendSupplierResponse, error) {
+	response, err := c.suspendSupplier.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ResumeSupplier calls joule.v1.SettlementService.ResumeSupplier.
+func (c *settlementServiceClient) ResumeSupplier(ctx context.Context, req *v1.ResumeSupplierRequest) (*v1.ResumeSupplierResponse, error) {
+	response, err := c.resumeSupplier.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1788,6 +1839,15 @@ func (c *settlementServiceClient) SetStakePolicy(ctx context.Context, req *v1.Se
 // SetEarnedStake calls joule.v1.SettlementService.SetEarnedStake.
 func (c *settlementServiceClient) SetEarnedStake(ctx context.Context, req *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error) {
 	response, err := c.setEarnedStake.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// SetDollarPayouts calls joule.v1.SettlementService.SetDollarPayouts.
+func (c *settlementServiceClient) SetDollarPayouts(ctx context.Context, req *v1.SetDollarPayoutsRequest) (*v1.SetDollarPayoutsResponse, error) {
+	response, err := c.setDollarPayouts.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -2603,6 +2663,8 @@ type SettlementServiceHandler interface {
 	CloseCustomer(context.Context, *v1.CloseCustomerRequest) (*v1.CloseCustomerResponse, error)
 	SetCreditLine(context.Context, *v1.SetCreditLineRequest) (*v1.SetCreditLineResponse, error)
 	CreateSupplier(context.Context, *v1.CreateSupplierRequest) (*v1.CreateSupplierResponse, error)
+	SuspendSupplier(context.Context, *v1.SuspendSupplierRequest) (*v1.SuspendSupplierResponse, error)
+	ResumeSupplier(context.Context, *v1.ResumeSupplierRequest) (*v1.ResumeSupplierResponse, error)
 	EnrollHost(context.Context, *v1.EnrollHostRequest) (*v1.EnrollHostResponse, error)
 	SetOffer(context.Context, *v1.SetOfferRequest) (*v1.SetOfferResponse, error)
 	SetRate(context.Context, *v1.SetRateRequest) (*v1.SetRateResponse, error)
@@ -2634,6 +2696,7 @@ type SettlementServiceHandler interface {
 	WriteOffDebt(context.Context, *v1.WriteOffDebtRequest) (*v1.WriteOffDebtResponse, error)
 	SetStakePolicy(context.Context, *v1.SetStakePolicyRequest) (*v1.SetStakePolicyResponse, error)
 	SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error)
+	SetDollarPayouts(context.Context, *v1.SetDollarPayoutsRequest) (*v1.SetDollarPayoutsResponse, error)
 	Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error)
 	Unbond(context.Context, *v1.UnbondRequest) (*v1.UnbondResponse, error)
 	BuyStake(context.Context, *v1.BuyStakeRequest) (*v1.BuyStakeResponse, error)
@@ -2786,6 +2849,18 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceCreateSupplierProcedure,
 		svc.CreateSupplier,
 		connect.WithSchema(settlementServiceMethods.ByName("CreateSupplier")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSuspendSupplierHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSuspendSupplierProcedure,
+		svc.SuspendSupplier,
+		connect.WithSchema(settlementServiceMethods.ByName("SuspendSupplier")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceResumeSupplierHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceResumeSupplierProcedure,
+		svc.ResumeSupplier,
+		connect.WithSchema(settlementServiceMethods.ByName("ResumeSupplier")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceEnrollHostHandler := connect.NewUnaryHandlerSimple(
@@ -2972,6 +3047,12 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 		SettlementServiceSetEarnedStakeProcedure,
 		svc.SetEarnedStake,
 		connect.WithSchema(settlementServiceMethods.ByName("SetEarnedStake")),
+		connect.WithHandlerOptions(opts...),
+	)
+	settlementServiceSetDollarPayoutsHandler := connect.NewUnaryHandlerSimple(
+		SettlementServiceSetDollarPayoutsProcedure,
+		svc.SetDollarPayouts,
+		connect.WithSchema(settlementServiceMethods.ByName("SetDollarPayouts")),
 		connect.WithHandlerOptions(opts...),
 	)
 	settlementServiceBondHandler := connect.NewUnaryHandlerSimple(
@@ -3522,6 +3603,10 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceSetCreditLineHandler.ServeHTTP(w, r)
 		case SettlementServiceCreateSupplierProcedure:
 			settlementServiceCreateSupplierHandler.ServeHTTP(w, r)
+		case SettlementServiceSuspendSupplierProcedure:
+			settlementServiceSuspendSupplierHandler.ServeHTTP(w, r)
+		case SettlementServiceResumeSupplierProcedure:
+			settlementServiceResumeSupplierHandler.ServeHTTP(w, r)
 		case SettlementServiceEnrollHostProcedure:
 			settlementServiceEnrollHostHandler.ServeHTTP(w, r)
 		case SettlementServiceSetOfferProcedure:
@@ -3584,6 +3669,8 @@ func NewSettlementServiceHandler(svc SettlementServiceHandler, opts ...connect.H
 			settlementServiceSetStakePolicyHandler.ServeHTTP(w, r)
 		case SettlementServiceSetEarnedStakeProcedure:
 			settlementServiceSetEarnedStakeHandler.ServeHTTP(w, r)
+		case SettlementServiceSetDollarPayoutsProcedure:
+			settlementServiceSetDollarPayoutsHandler.ServeHTTP(w, r)
 		case SettlementServiceBondProcedure:
 			settlementServiceBondHandler.ServeHTTP(w, r)
 		case SettlementServiceUnbondProcedure:
@@ -3795,6 +3882,14 @@ func (UnimplementedSettlementServiceHandler) CreateSupplier(context.Context, *v1
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.CreateSupplier is not implemented"))
 }
 
+func (UnimplementedSettlementServiceHandler) SuspendSupplier(context.Context, *v1.SuspendSupplierRequest) (*v1.SuspendSupplierResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SuspendSupplier is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) ResumeSupplier(context.Context, *v1.ResumeSupplierRequest) (*v1.ResumeSupplierResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.ResumeSupplier is not implemented"))
+}
+
 func (UnimplementedSettlementServiceHandler) EnrollHost(context.Context, *v1.EnrollHostRequest) (*v1.EnrollHostResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.EnrollHost is not implemented"))
 }
@@ -3917,6 +4012,10 @@ func (UnimplementedSettlementServiceHandler) SetStakePolicy(context.Context, *v1
 
 func (UnimplementedSettlementServiceHandler) SetEarnedStake(context.Context, *v1.SetEarnedStakeRequest) (*v1.SetEarnedStakeResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetEarnedStake is not implemented"))
+}
+
+func (UnimplementedSettlementServiceHandler) SetDollarPayouts(context.Context, *v1.SetDollarPayoutsRequest) (*v1.SetDollarPayoutsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("joule.v1.SettlementService.SetDollarPayouts is not implemented"))
 }
 
 func (UnimplementedSettlementServiceHandler) Bond(context.Context, *v1.BondRequest) (*v1.BondResponse, error) {

@@ -1,0 +1,189 @@
+package ledger
+
+import "fmt"
+
+// A supplier can sell the JOULE that it has earned back to the treasury, for the USD that bought
+// them (rule M19). This file keeps those claims. dollarsale.go has the sale.
+
+// DollarClaim is what a supplier can sell: its earnings, and what customers paid for them, both less the fee.
+type DollarClaim struct {
+	Amount  NJ
+	Dollars NUSD
+}
+
+// Fields implements Lister.
+func (c *DollarClaim) Fields(f *Fields) {
+	Num(f, "claim_amount", &c.Amount)
+	Num(f, "claim_dollars", &c.Dollars)
+}
+
+// part returns the claim of so much of its JOULE, rounded down.
+func (c DollarClaim) part(amount NJ) DollarClaim {
+	switch {
+	case amount <= 0:
+		return DollarClaim{}
+	case amount >= c.Amount:
+		return c
+	}
+	return DollarClaim{Amount: amount, Dollars: scale(c.Dollars, amount, c.Amount)}
+}
+
+// less returns what is left after a fine or a correction has taken JOULE. What it takes of a lease's
+// earnings counts at that lease's exchange rate. le may be nil.
+func (c DollarClaim) less(taken NJ, le *LeaseRow) DollarClaim {
+	if taken <= 0 {
+		return c
+	}
+	if le != nil && le.PayIn == USD {
+		earned := min(taken, le.Paid, c.Amount)
+		c.Amount -= earned
+		c.Dollars -= min(c.Dollars, le.dollarsFor(earned))
+		taken -= earned
+	}
+	return c.part(c.Amount - taken)
+}
+
+// dollarsFor returns what the customer paid for some of a lease's JOULE, rounded up.
+func (le *LeaseRow) dollarsFor(amount NJ) NUSD {
+	if amount <= 0 || le.PayIn != USD {
+		return 0
+	}
+	return scaleUp(le.Charged-le.Unconverted, amount, le.Paid+le.Fee)
+}
+
+// SetDollarPayouts says whether earnings give their supplier a claim from now on. Existing claims stay.
+type SetDollarPayouts struct{ On bool }
+
+// Kind implements Command.
+func (*SetDollarPayouts) Kind() CommandKind { return KindSetDollarPayouts }
+
+// Fields implements Command.
+func (c *SetDollarPayouts) Fields(f *Fields) { f.Bool("on", &c.On) }
+
+// DollarPayoutsSet records the setting.
+type DollarPayoutsSet struct{ On bool }
+
+// Kind implements Fact.
+func (*DollarPayoutsSet) Kind() EntryKind { return EntryDollarPayouts }
+
+// Fields implements Fact.
+func (s *DollarPayoutsSet) Fields(f *Fields) { f.Bool("on", &s.On) }
+
+func (l *Ledger) setDollarPayouts(c *SetDollarPayouts) Result {
+	if res := l.checkFollows(RevisionDollars); res.Code != CodeOK {
+		return res
+	}
+	l.dollarPayouts = c.On
+	l.note(&DollarPayoutsSet{On: c.On})
+	return Result{}
+}
+
+// DollarPayouts reports whether new earnings can be paid out in USD.
+func (l *Ledger) DollarPayouts() bool { return l.dollarPayouts }
+
+// DollarClaim returns a supplier's claim.
+func (l *Ledger) DollarClaim(id SupplierID) DollarClaim {
+	s, _ := rowOf(&l.suppliers, id)
+	return s.claim
+}
+
+// ClaimedDollars returns the sum of all claims, which the treasury must keep.
+func (l *Ledger) ClaimedDollars() NUSD { return l.claimedDollars }
+
+func (l *Ledger) setClaim(id SupplierID, claim DollarClaim) {
+	s := l.suppliers.edit(int(id))
+	l.claimedDollars += claim.Dollars - s.claim.Dollars
+	s.claim = claim
+}
+
+// addToClaim adds a conversion to the claim of its lease's supplier, and returns the USD that it has added.
+// Money that was only lent to the customer adds nothing.
+func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
+	if !l.dollarPayouts || l.mayBeLentMoney(le.Customer, c.late) {
+		return 0
+	}
+	fee := feeOf(NJ(c.before+c.dollars), le.FeePPM) - feeOf(NJ(c.before), le.FeePPM) // as in pay, so that it doesn't drift
+	dollars := c.dollars - NUSD(fee)
+	claim := &l.suppliers.edit(int(l.supplierOf(le.supplier))).claim
+	claim.Amount += c.paid
+	claim.Dollars += dollars
+	l.claimedDollars += dollars
+	return dollars
+}
+
+// mayBeLentMoney reports whether a customer's charge may have spent credit. For a late conversion, its balance no longer shows that.
+func (l *Ledger) mayBeLentMoney(id CustomerID, late bool) bool {
+	if late && l.customers.get(int(id)).credit != 0 {
+		return true
+	}
+	return l.lent > 0 && l.unspent(id) < NUSD(l.debt(id))
+}
+
+// takeFromClaim follows a final fine or a correction. These take the claimed JOULE first, or a supplier
+// could pay them with JOULE that it has bought cheaply.
+func (l *Ledger) takeFromClaim(id SupplierID, taken NJ, le *LeaseRow) {
+	l.setClaim(id, l.DollarClaim(id).less(taken, le))
+}
+
+// trimClaim follows a payout from an account. A supplier's payout in JOULE takes what its balance has beyond the
+// claim first. Its stake doesn't count, or it could withdraw its earnings and still sell them.
+func (l *Ledger) trimClaim(payer AccountID, paid int64) {
+	a := l.accounts.get(int(payer))
+	if a.kind != accountSupplier || a.currency != JOULE {
+		return
+	}
+	id := SupplierID(a.party)
+	if claim := l.DollarClaim(id); claim.Amount > 0 {
+		left := NJ(l.balance(payer) + l.requestedOf(payer))
+		l.setClaim(id, claim.part(max(left, claim.Amount-NJ(paid))))
+	}
+}
+
+// ownedBy returns a supplier's JOULE in its balance and stake, in open withdrawals, and in fines that aren't final.
+func (l *Ledger) ownedBy(id SupplierID) NJ {
+	owned := l.beyondHolds(id, 0) + NJ(l.requestedOf(l.suppliers.get(int(id)).joule))
+	for _, f := range l.finesInEscrow(id) {
+		owned += f.Plan.Taken()
+	}
+	return owned
+}
+
+func (l *Ledger) finesInEscrow(id SupplierID) []*Fine {
+	var open []*Fine
+	for _, fine := range l.finesOf[id] {
+		if f := l.fines.get(int(fine)); f.State == FineInEscrow || f.State == FineAppealed {
+			open = append(open, f)
+		}
+	}
+	return open
+}
+
+// checkCover refuses to leave the treasury with less USD than suppliers can claim.
+func checkCover(left int64, claimed NUSD) Result {
+	if left >= int64(claimed) {
+		return Result{}
+	}
+	return refuse(CodeInsufficient, "the treasury would have %s left, but must keep %s for suppliers' payouts in USD", money(left, USD), money(int64(claimed), USD))
+}
+
+// checkTreasuryPayout is checkCover for a withdrawal from any account.
+func (l *Ledger) checkTreasuryPayout(from AccountID, amount int64) Result {
+	if from != treasuryUSD {
+		return Result{}
+	}
+	return checkCover(l.balance(treasuryUSD)-amount, l.claimedDollars)
+}
+
+func (l *Ledger) verifyClaims() error {
+	var sum NUSD
+	for i, s := range l.suppliers.all() {
+		if s.claim.Amount > 0 && s.claim.Amount > l.ownedBy(SupplierID(i)) || l.balanceOr0(s.usd) != 0 {
+			return fmt.Errorf("verify supplier %d: it claims %+v, owns %d nJ, and has %d nUSD", i, s.claim, l.ownedBy(SupplierID(i)), l.balanceOr0(s.usd))
+		}
+		sum = plus(sum, s.claim.Dollars)
+	}
+	if sum != l.claimedDollars || int64(sum) > l.balance(treasuryUSD) {
+		return fmt.Errorf("verify claims: %d nUSD, counted were %d, and the treasury has %d", sum, l.claimedDollars, l.balance(treasuryUSD))
+	}
+	return nil
+}
