@@ -3,6 +3,7 @@ package e2e
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/rand"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -97,6 +98,13 @@ func (c *customer) movesDumps() {
 		c.types(0, stores, "db", "connect", "pg", storesSQL)
 		c.hasRows("pg", "42")
 	}
+
+	// The database reads nothing for longer than a dead connection lasts, while more of the dump waits than the buffers hold.
+	slow := bytes.NewBufferString("select pg_sleep(12);\n")
+	for range 700_000 {
+		slow.WriteString("-- " + rand.Text() + "\n")
+	}
+	c.step(0, "has imported", "db", "import", "pg", c.write("slow.sql", slow.String()))
 }
 
 // keepsItsSettings leaves the database "pg" with 30 connections, which clients use up.

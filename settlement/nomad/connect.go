@@ -34,23 +34,38 @@ func NewClient(address, token string) (*Client, error) {
 func Connect(c Config) (*Client, error) {
 	cfg := api.DefaultConfig()
 	env := *cfg.TLSConfig
-	next, err := reload.NewTransport(func() (*http.Transport, error) { return c.newTransport(env) },
-		c.TLS.CA, c.TLS.Cert, c.TLS.Key, env.CACert, env.ClientCert, env.ClientKey)
+	reloading := func(dialer *net.Dialer) (*reload.Transport, error) {
+		return reload.NewTransport(func() (*http.Transport, error) { return c.newTransport(env, dialer) },
+			c.TLS.CA, c.TLS.Cert, c.TLS.Key, env.CACert, env.ClientCert, env.ClientKey)
+	}
+	next, err := reloading(keepalive.Dialer())
 	if err != nil {
 		return nil, err
 	}
-	cfg.Address, cfg.HttpClient = c.Address, &http.Client{Transport: transport{next, c.Token}}
+	upgrades, err := reloading(patientDialer())
+	if err != nil {
+		return nil, err
+	}
+	cfg.Address, cfg.HttpClient = c.Address, &http.Client{Transport: transport{next, upgrades, c.Token}}
 	client, err := api.NewClient(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("nomad address %q: %w", c.Address, err)
 	}
-	return &Client{api: client, bare: transport{next, nil}, tokens: &tokenSources{own: c.Token}, timeout: 5 * time.Second}, nil
+	return &Client{api: client, bare: transport{next, upgrades, nil}, tokens: &tokenSources{own: c.Token}, timeout: 5 * time.Second}, nil
+}
+
+// patientDialer is for an exec, whose command may leave its input unread for any time. The usual limit on
+// unacknowledged data would also end a connection whose window is full.
+func patientDialer() *net.Dialer {
+	dialer := keepalive.Dialer()
+	dialer.Control = nil
+	return dialer
 }
 
 // newTransport reads the TLS files: first the environment's, then those of c.
-func (c *Config) newTransport(env api.TLSConfig) (*http.Transport, error) {
+func (c *Config) newTransport(env api.TLSConfig, dialer *net.Dialer) (*http.Transport, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
-	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: keepalive.Dialer().DialContext,
+	tr := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: dialer.DialContext,
 		TLSClientConfig: conf, TLSHandshakeTimeout: 10 * time.Second, MaxIdleConnsPerHost: 16, IdleConnTimeout: 90 * time.Second}
 	err := api.ConfigureTLS(&http.Client{Transport: tr}, &env)
 	if err != nil {
@@ -78,7 +93,8 @@ func (c *Config) newTransport(env api.TLSConfig) (*http.Transport, error) {
 // transport adds the current token to each request, and advice to TLS errors.
 type transport struct {
 	*reload.Transport
-	token func() string // may be nil
+	upgrades *reload.Transport // for WebSockets
+	token    func() string     // may be nil
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -91,7 +107,11 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Header.Set("X-Nomad-Token", token)
 	}
-	resp, err := t.Transport.RoundTrip(r)
+	next := t.Transport
+	if r.Header.Get("Upgrade") != "" {
+		next = t.upgrades
+	}
+	resp, err := next.RoundTrip(r)
 	return resp, withAdvice(err)
 }
 
