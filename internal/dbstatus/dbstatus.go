@@ -29,6 +29,7 @@ const (
 	FaultBackup    = "backup"
 	FaultRehearsal = "rehearsal"
 	FaultSettings  = "settings"
+	FaultCollation = "collation"
 )
 
 // ExitNoRoom is the exit code of a member's rehearsal if its host has no room for a second copy.
@@ -247,9 +248,13 @@ func (d Database) Problems(now time.Time) (problems []Problem) {
 		if m.Role == Failed {
 			add(CodeMember, "a copy failed", m.Text)
 		}
-		if m.Fault == FaultSettings {
+		switch m.Fault {
+		case "":
+		case FaultSettings:
 			add(CodeMember, "settings are wrong", m.Text)
-		} else if m.Fault != "" {
+		case FaultCollation:
+			add(CodeMember, "indexes may be wrong", m.Text+". "+adviceCollation)
+		default:
 			add(CodeBackup, "backups fail", m.Text)
 		}
 	}
@@ -274,6 +279,8 @@ func (d Database) Problems(now time.Time) (problems []Problem) {
 	}
 	return problems
 }
+
+const adviceCollation = "Once all copies have that image, run REINDEX DATABASE and ALTER DATABASE NAME REFRESH COLLATION VERSION in each"
 
 // AdviceDisk says what to do about a full disk.
 const AdviceDisk = "`joule db scale NAME --disk MIB` adds room, and `joule db connect` can drop or truncate tables"

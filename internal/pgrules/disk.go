@@ -1,5 +1,7 @@
 package pgrules
 
+import "math"
+
 // MiB is a mebibyte.
 const MiB = 1 << 20
 
@@ -69,13 +71,36 @@ func (d Disk) Level(u Usage, before Level) Level {
 		}
 		return 0
 	}
-	// A standby keeps up to twice as much WAL for its checkpoints as the primary, so both limits leave room for that.
-	criticalData := limit - d.WALMax()*4/5
 	switch {
-	case u.Data+spareAt(Critical) > criticalData, u.Own()+spareAt(Critical) > limit-limit/12, u.Free < d.freeMin()/4:
+	case spareAt(Critical) > d.belowCritical(u), u.Free < d.freeMin()/4:
 		return Critical
 	case u.Data+spareAt(Full) > d.DataMax(u):
 		return Full
 	}
 	return Normal
+}
+
+// belowCritical returns how much the data may grow before the budget's level is Critical.
+func (d Disk) belowCritical(u Usage) int64 {
+	limit := d.limit(u)
+	// A standby keeps up to twice as much WAL for its checkpoints as the primary, so both limits leave room for that.
+	return min(limit-d.WALMax()*4/5-u.Data, limit-limit/12-u.Own())
+}
+
+// RewriteRoom returns how large the new files of a VACUUM FULL may get. They all pass through the WAL.
+func (d Disk) RewriteRoom(u Usage) int64 {
+	u.WAL = max(u.WAL, d.BacklogMax())
+	return max(min(d.belowCritical(u), u.Free-d.freeMin()/4), 0)
+}
+
+// SizeForRewrite returns a larger Size at which new files of so many bytes fit, and writes go on meanwhile.
+func (d Disk) SizeForRewrite(u Usage, bytes int64) int64 {
+	const step = 100 * MiB
+	u.Spare, u.Free = 0, math.MaxInt64/2 // the copies move to hosts with room
+	for size := d.Size/step*step + step; ; size += step {
+		larger := Disk{Size: size, HostLimit: size}
+		if larger.RewriteRoom(u) >= bytes && larger.DataMax(u) >= u.Data+bytes {
+			return size
+		}
+	}
 }

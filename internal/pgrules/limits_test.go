@@ -143,3 +143,20 @@ func TestSettings(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAdvisedDiskHasRoomForARewrite(t *testing.T) {
+	for _, size := range []int64{500 * MiB, 10_000 * MiB, 900_000 * MiB} {
+		disk := Disk{Size: size, HostLimit: size}
+		used := Usage{Data: size * 72 / 100, WAL: disk.BacklogMax(), Free: 9 * size}
+		during := used
+		during.Data += disk.RewriteRoom(used)
+		if disk.RewriteRoom(used) == 0 || disk.Level(during, Full) == Critical {
+			t.Errorf("%d MiB: the room is %d MiB", size/MiB, disk.RewriteRoom(used)/MiB)
+		}
+		advised := disk.SizeForRewrite(used, size/2)
+		during.Data = used.Data + size/2
+		if level := (Disk{Size: advised, HostLimit: advised}).Level(during, Normal); level != Normal || advised > 2*size {
+			t.Errorf("%d MiB: the advice is %d MiB, with the level %d", size/MiB, advised/MiB, level)
+		}
+	}
+}

@@ -83,6 +83,8 @@ func Defaults(memory int64, disk Disk) Settings {
 		"maintenance_work_mem": megabytes(min(memory/16, 2047*MiB)),
 		"temp_file_limit":      megabytes(disk.Budget() / 4),
 
+		"default_text_search_config": "pg_catalog.english", // as initdb chooses
+
 		"max_connections":           "100",
 		"max_worker_processes":      "8",
 		"max_prepared_transactions": "0",

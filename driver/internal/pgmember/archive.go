@@ -15,10 +15,11 @@ import (
 )
 
 const (
-	archiveTimeout = 4 * time.Second // for which a commit may wait for the end of its WAL segment
+	archiveTimeout = 4 * time.Second // for which a commit may wait until it is sent to the bucket
 	standbyPoll    = 200 * time.Millisecond
 	processesMax   = 4 // that transfer files at once
 	pushRetry      = time.Second
+	exitMissing    = 1 // of archive-get
 )
 
 // push is the archive_command. It returns when the file needn't be kept any longer.
@@ -155,17 +156,19 @@ var errNotArchived = errors.New("the bucket has no such file")
 
 // get is the restore_command. Its arguments are the bucket's URL, the file's name and its destination.
 func get(ctx context.Context, args []string) error {
-	const exitMissing = 1
 	dir, err := os.Getwd() // the data's directory
 	if err != nil {
 		return fmt.Errorf("%w: %w", errAbort, err)
 	}
 	err = execute(backrestIn(ctx, args[0], dir, "archive-get", "--archive-async", "--archive-get-queue-max=16MB", "--process-max=2", args[1], args[2]))
-	switch {
-	case err == nil:
-		return nil
-	case exitCode(err) == exitMissing:
-		return errNotArchived
+	if exitCode(err) == exitMissing {
+		err = errNotArchived
+		if !isHistory(args[1]) {
+			err = getTail(ctx, args[0], dir, args[1], args[2])
+		}
+	}
+	if err == nil || errors.Is(err, errNotArchived) {
+		return err
 	}
 	return fmt.Errorf("%w: %w", errAbort, err)
 }

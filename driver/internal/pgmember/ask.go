@@ -17,6 +17,7 @@ import (
 
 const (
 	askEvery    = 500 * time.Millisecond
+	askIdle     = 5 * time.Second // while the answer is unlikely to change. Questions are most of an idle standby's traffic
 	askLimit    = 5 * time.Second
 	bucketEvery = 2 * time.Second // while there is no primary
 )
@@ -27,10 +28,11 @@ type answer struct {
 	askedAt  time.Time
 	archived string // for archivedFile
 	gap      string // for gapFile
+	waiting  bool   // a segment waits for the bucket
 }
 
 // askPrimary delivers one answer after the other, until ctx ends.
-func askPrimary(ctx context.Context, answers chan<- answer) {
+func (s *supervisor) askPrimary(ctx context.Context, answers chan<- answer) {
 	db := replicationSession()
 	defer db.close()
 	for {
@@ -44,10 +46,21 @@ func askPrimary(ctx context.Context, answers chan<- answer) {
 		case answers <- a:
 		case <-ctx.Done():
 		}
-		if !machine.Sleep(ctx, pause) {
+		machine.Sleep(ctx, pause)
+		for ctx.Err() == nil && s.isCurrent(a) {
+			machine.Sleep(ctx, askEvery)
+		}
+		if ctx.Err() != nil {
 			return
 		}
 	}
+}
+
+// isCurrent reports whether an answer still holds: all was well, and this copy has only streamed within the same segment.
+func (s *supervisor) isCurrent(a answer) bool {
+	streamed := s.streamed.Load()
+	sameSegment := streamed != 0 && streamed/pgrules.SegmentBytes == a.Flushed/pgrules.SegmentBytes
+	return sameSegment && a.Connected && !a.waiting && a.gap == "" && time.Since(a.askedAt) < askIdle
 }
 
 // replicationSession returns a session with the primary that takes none of the clients' connections.
@@ -89,7 +102,7 @@ func ask(ctx context.Context, db *session) answer {
 	if oldest == "" {
 		return a
 	}
-	a.archived = min(a.archived, oldest)
+	a.archived, a.waiting = min(a.archived, oldest), true
 	if a.gap == "" && !waitsSince.IsZero() && !couldArchive(oldest) { // this copy is newer than that segment
 		a.gap = timestamp(waitsSince.Add(-archiveTimeout))
 	}
@@ -109,11 +122,15 @@ func mayNeedBackup() bool {
 
 func addArchive(ctx context.Context, a *pgrules.Answer) {
 	found, err := inventory(ctx, bucket())
+	pieces := ""
+	if err == nil {
+		pieces, err = listTail(ctx, bucket(), found)
+	}
 	switch {
 	case err != nil:
 		a.Outcome = pgrules.BucketUnreadable
 		a.Error = err.Error()
 	case !found.lastBackup.IsZero():
-		a.Archive = found.lastSegment
+		a.Archive = found.lastSegment + pieces
 	}
 }

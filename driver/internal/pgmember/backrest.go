@@ -90,6 +90,7 @@ func createStanza(ctx context.Context) error {
 
 // contents is what a repository has. Zero values stand for none.
 type contents struct {
+	archiveID            string // names the directory of the WAL
 	lastSegment          string
 	lastBackup, lastFull time.Time
 }
@@ -110,7 +111,7 @@ type stanzaInfo struct {
 			Message string
 		}
 	}
-	Archive []struct{ Max string }
+	Archive []struct{ ID, Max string }
 	Backup  []struct {
 		Type      string
 		Timestamp struct{ Stop int64 }
@@ -131,7 +132,7 @@ func parseInventory(text string) (contents, error) {
 			}
 		}
 		for _, archive := range stanza.Archive {
-			found.lastSegment = archive.Max
+			found.archiveID, found.lastSegment = archive.ID, archive.Max
 		}
 		for _, backup := range stanza.Backup { // the oldest first
 			found.lastBackup = time.Unix(backup.Timestamp.Stop, 0)

@@ -150,7 +150,6 @@ func baseSettings(customers pgrules.Settings) pgrules.Settings {
 	if bucket() != "" {
 		settings["archive_mode"] = "always" // so a standby keeps what the primary hasn't archived
 		settings["archive_command"] = program + " pgbackrest-push %p"
-		settings["archive_timeout"] = archiveTimeout.String()
 	}
 	return settings
 }
@@ -164,7 +163,7 @@ const stoppedMark = "# closed\n"
 func isStopped() bool { return strings.HasPrefix(read(rulesFile), stoppedMark) }
 
 func (c *config) writeFiles() error {
-	settings := baseSettings(c.settings)
+	settings := baseSettings(keepTextSearch(dataDir, c.settings))
 	settings.Raise(c.floors)
 	settings["synchronous_standby_names"] = pgrules.SynchronousStandbys(c.inputs.required)
 	if c.inputs.level >= pgrules.Full {

@@ -37,10 +37,11 @@ func (s *supervisor) create(ctx context.Context) error {
 		return move(newDir, dataDir)
 	}
 
-	if err := initialize(ctx); err != nil {
+	from := os.Getenv("IMPORT_FROM")
+	if err := initialize(ctx, from); err != nil {
 		return fmt.Errorf("the database can't be created: %w", err)
 	}
-	if from := os.Getenv("IMPORT_FROM"); from != "" {
+	if from != "" {
 		s.sayRestoring("importing " + from)
 		if err := importCluster(ctx, from); err != nil {
 			return fmt.Errorf("the import failed: %w", err)
@@ -57,14 +58,17 @@ const replicatorSQL = "create role replicator login replication in role pg_check
 	"grant execute on function pg_ls_dir(text, bool, bool), pg_stat_file(text, bool), pg_read_binary_file(text), " +
 	"pg_read_binary_file(text, bigint, bigint, bool) to replicator\n"
 
-// initialize makes an empty database in newDir.
-func initialize(ctx context.Context) error {
-	if err := os.RemoveAll(newDir); err != nil {
+// initialize makes an empty database in newDir. It treats text like the server at a host; "": like the stock image.
+func initialize(ctx context.Context, like string) error {
+	err := os.RemoveAll(newDir)
+	rules := stockRules()
+	if err == nil && like != "" {
+		rules, err = rulesOf(ctx, like)
+	}
+	if err != nil {
 		return err
 	}
-	err := execute(command(ctx, "initdb", "-D", newDir, "-U", "postgres", "--pwfile="+secretsDir+"/password", "-A", "scram-sha-256",
-		"-E", "UTF8", "--locale=C.UTF-8", "--data-checksums", fmt.Sprint("--wal-segsize=", pgrules.SegmentBytes/pgrules.MiB)))
-	if err != nil {
+	if err := rules.initdb(ctx); err != nil {
 		return err
 	}
 	single := command(ctx, "postgres", "--single", "-D", newDir, "-c", "exit_on_error=on", "postgres")

@@ -49,6 +49,9 @@ func shell(ctx context.Context, args []string) error {
 		options = "-c role=app"
 	}
 	if len(args) > 0 && freesSpace.MatchString(args[len(args)-1]) {
+		if err := checkVacuumFits(ctx, args[len(args)-1]); err != nil {
+			return err
+		}
 		options += writableOption
 	}
 	return become(append([]string{"psql", "-X"}, args...), options)
@@ -84,8 +87,8 @@ func importDump(ctx context.Context) error {
 	dump := bufio.NewReader(decompressed)
 	psql := client(ctx, runDir, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-f", "-")
 	psql.Env = append(psql.Env, "PGOPTIONS="+patientOptions) // a full disk refuses this session's writes too
-	var answers errorLog
-	psql.Stdout = &answers
+	var answers, warnings errorLog
+	psql.Stdout, psql.Stderr = &answers, &warnings
 
 	const committed = "committed"
 	err = feed(psql, func(script io.Writer) error {
@@ -93,15 +96,20 @@ func importDump(ctx context.Context) error {
 		if err := readAsSQL(ctx, dump, load); err != nil {
 			return err
 		}
-		_, err := io.WriteString(script, "\n;reset role; commit; select '"+committed+"';\n")
+		_, err := io.WriteString(script, "\n;"+endImportSQL+"select '"+committed+"';\n")
 		return err
 	})
 	if answers.reason() != committed {
 		return cmp.Or(err, errors.New("the script has quit before its end"))
 	}
+	for _, match := range leftOut.FindAllSubmatch(warnings.tail, -1) {
+		_, _ = fmt.Fprintf(os.Stdout, "%s\n", match[1]) // the import has succeeded all the same
+	}
 	_ = execute(client(ctx, runDir, "vacuumdb", "--quiet", "--analyze-only")) // autovacuum would do it later
 	return nil
 }
+
+var leftOut = regexp.MustCompile(`WARNING: +(` + leftOutMark + `.*)`)
 
 // readAsSQL passes a dump to use as SQL. It converts pg_dump's custom and tar formats.
 func readAsSQL(ctx context.Context, dump *bufio.Reader, use func(io.Reader) error) error {
@@ -158,15 +166,18 @@ func drain(cmd *exec.Cmd, consume func(io.Reader) error) error {
 	return err
 }
 
+// lockWaitOption ends a dump that waits for a prepared transaction, which nobody would finish.
+const lockWaitOption = "--lock-wait-timeout=60000"
+
 // importCluster loads every database and role of another server into newDir, for an upgrade.
 func importCluster(ctx context.Context, host string) error {
 	aside, socketDir, err := startAside(ctx, newDir)
 	if err != nil {
 		return err
 	}
-	defer aside.stop(stopCleanly)
-	dump := client(ctx, host, "pg_dumpall")
-	dump.Env = append(dump.Env, "PGPASSWORD="+item("password"))
+	defer aside.stop(stopCleanly, stopLimit)
+	dump := client(ctx, host, "pg_dumpall", lockWaitOption)
+	dump.Env = append(dump.Env, "PGPASSWORD="+item("password"), "PGCONNECT_TIMEOUT=60")
 	psql := client(ctx, socketDir, "psql", "-Xq", "-v", "ON_ERROR_STOP=1")
 	err = feed(psql, func(script io.Writer) error {
 		return drain(dump, func(sql io.Reader) error { return copyWithoutOwnRoles(script, bufio.NewReader(sql)) })

@@ -15,9 +15,10 @@ var errCutOff = errors.New("the dump is cut off before its end")
 var (
 	// Owners and privileges name roles of the dump's server. The import has its own transaction.
 	omitted = regexp.MustCompile(`(?i)^((ALTER .* OWNER TO|GRANT|REVOKE|ALTER DEFAULT PRIVILEGES|SET SESSION AUTHORIZATION|` +
-		`SET transaction_timeout|DROP SCHEMA( IF EXISTS)? public|CREATE SCHEMA public)( [^;]*)?|BEGIN|START TRANSACTION|COMMIT);$`)
-	// An extension needs a superuser, and so do the rows of its own tables.
-	privileged    = regexp.MustCompile(`(?i)^((CREATE|DROP|COMMENT ON) EXTENSION|COPY)\b`)
+		`SET transaction_timeout|DROP SCHEMA( IF EXISTS)? "?public"?|CREATE SCHEMA "?public"?)( [^;]*)?|BEGIN|START TRANSACTION|COMMIT);$`)
+	// These objects must belong to a superuser, and COPY also fills extensions' tables.
+	privileged = regexp.MustCompile(`(?i)^((CREATE|DROP|COMMENT ON) (EXTENSION|EVENT TRIGGER|FOREIGN DATA WRAPPER|SUBSCRIPTION|` +
+		`PUBLICATION .* FOR ALL TABLES)|COPY)\b`)
 	copyFromStdin = regexp.MustCompile(`(?i)^COPY .* FROM stdin\b.*;$`)
 	otherDatabase = regexp.MustCompile(`(?i)^(\\c(onnect)?|(CREATE|DROP) DATABASE|-- PostgreSQL database cluster dump)\b`)
 )
@@ -28,10 +29,17 @@ const (
 	dumpFooter = "-- PostgreSQL database dump complete"
 )
 
+// A dump may have objects that only a superuser can create. The role app is one within the import's transaction, which
+// no other session sees.
+const (
+	beginImportSQL = "begin; alter role app superuser; "
+	endImportSQL   = "reset role; " + dropPlatformTriggersSQL + "alter role app nosuperuser; commit; "
+)
+
 // rewriteDump copies an SQL script so that it begins a transaction, and creates its objects for the role app. Every
 // line keeps its number.
 func rewriteDump(script io.Writer, dump io.Reader) error {
-	if _, err := io.WriteString(script, "begin; "); err != nil {
+	if _, err := io.WriteString(script, beginImportSQL); err != nil {
 		return err
 	}
 	var r dumpRewriter
@@ -62,12 +70,18 @@ type dumpRewriter struct {
 	inRows      bool // of COPY
 	inDump      bool // between dumpHeader and dumpFooter
 	role        string
+	heldCopy    string // a COPY that is left out unless it has rows
 }
 
 func (r *dumpRewriter) rewrite(line string) (string, error) {
 	if r.inRows {
 		r.inRows = strings.TrimRight(line, "\r\n") != `\.`
-		return line, nil
+		held := r.heldCopy
+		r.heldCopy = ""
+		if held != "" && !r.inRows {
+			return "\n\n", nil
+		}
+		return held + line, nil
 	}
 	if r.closer != "" || r.inStatement {
 		r.scan(line)
@@ -88,6 +102,11 @@ func (r *dumpRewriter) rewrite(line string) (string, error) {
 	}
 	r.scan(line)
 	r.inRows = copyFromStdin.MatchString(text)
+	if r.inRows && platformRows.MatchString(text) {
+		r.heldCopy = line
+		return "", nil
+	}
+	line = adapt(line)
 	role := "app"
 	if privileged.MatchString(text) {
 		role = "postgres"

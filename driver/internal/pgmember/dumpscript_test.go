@@ -12,7 +12,7 @@ import (
 func rewritten(dump string) (string, error) {
 	var script strings.Builder
 	err := rewriteDump(&script, strings.NewReader(dump))
-	return strings.TrimPrefix(script.String(), "begin; "), err
+	return strings.TrimPrefix(script.String(), beginImportSQL), err
 }
 
 func TestDumpsKeepTheirText(t *testing.T) {

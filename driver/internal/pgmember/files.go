@@ -39,8 +39,9 @@ const (
 	walDir        = dataDir + "/pg_wal"
 	walStatusDir  = walDir + "/archive_status"
 
-	lineageName = "lineage"   // in the data's directory
-	gapName     = "joule_gap" // likewise: the time from which WAL is missing in the bucket, until the next backup
+	lineageName = "lineage"     // in the data's directory
+	gapName     = "joule_gap"   // likewise: the time from which WAL is missing in the bucket, until the next backup
+	stemsName   = "joule_stems" // likewise: text search stems English words by default
 	gapFile     = dataDir + "/" + gapName
 )
 

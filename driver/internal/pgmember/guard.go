@@ -20,6 +20,7 @@ const (
 	guardEvery   = 100 * time.Millisecond
 	refreshEvery = 500 * time.Millisecond
 	measureEvery = 2 * time.Second
+	cancelWait   = 3 * time.Second // for a cancelled statement to delete its files
 )
 
 // guard keeps a member within its disk budget, and its configuration current.
@@ -33,6 +34,7 @@ type guard struct {
 	used        pgrules.Usage
 	measuredAt  time.Time
 	measureTook time.Duration
+	cancelledAt time.Time // zero while the disk is below the level Critical
 
 	checkpointing atomic.Bool
 }
@@ -116,12 +118,30 @@ func (g *guard) measureIsDue() bool {
 const (
 	endSessionsSQL = `select pg_terminate_backend(pid) from pg_stat_activity
 		where backend_type = 'client backend' and application_name <> 'joule' and `
-	// endWritersSQL ends the sessions that have written.
-	endWritersSQL = endSessionsSQL + `backend_xid is not null`
+	// endWritersSQL ends the sessions that have written, but spares a VACUUM FULL.
+	endWritersSQL = endSessionsSQL + `backend_xid is not null and pid not in (select pid from pg_stat_progress_cluster)`
 	// endClientsSQL also ends all remote sessions, but spares a local one that is freeing space.
 	endClientsSQL = endSessionsSQL + `(client_addr is not null or backend_xid is not null
 		and not (state = 'active' and query ~* '^\s*(drop|truncate)\s[^;]*;?\s*$'))`
 )
+
+// cancelRewrites cancels the statements that rewrite a table or build an index, and reports whether their files are
+// about to be deleted. Such a statement isn't committing yet.
+func (g *guard) cancelRewrites(ctx context.Context) bool {
+	if !g.cancelledAt.IsZero() || !exists(primaryFile) {
+		return time.Since(g.cancelledAt) < cancelWait
+	}
+	db := localSession(runDir)
+	defer db.close()
+	cancelled, _ := db.rows(ctx, `select pg_cancel_backend(pid)
+		from (select pid from pg_stat_progress_cluster union select pid from pg_stat_progress_create_index) rewrites`) // or else all clients are ended
+	if len(cancelled) == 0 {
+		return false
+	}
+	log.Print("the disk has no room for the new files of a table or index, so that statement is cancelled")
+	g.cancelledAt = time.Now()
+	return true
+}
 
 // freeWAL begins a checkpoint, unless one is running.
 func (g *guard) freeWAL(ctx context.Context) {
@@ -147,6 +167,11 @@ func (g *guard) watchDisk(ctx context.Context) error {
 	}
 	grew := used.Data+used.Other > g.used.Data+g.used.Other+pgrules.MiB
 	level := g.disk.Level(used, g.level)
+	if level < pgrules.Critical {
+		g.cancelledAt = time.Time{}
+	} else if g.level < pgrules.Critical && g.cancelRewrites(ctx) {
+		level = pgrules.Full
+	}
 	rose := level > g.level
 	g.used, g.level = used, level
 	if err := g.config.change(func(in *configInputs) { in.level = level }); err != nil {

@@ -100,13 +100,27 @@ func (p *primary) promote(ctx context.Context, facts pgrules.Facts) error {
 
 // awaitTimeline waits for the end of the promotion, and returns the new timeline.
 func (p *primary) awaitTimeline(ctx context.Context) (string, error) {
-	for {
-		timeline, err := p.db.value(ctx, "select left(pg_walfile_name(pg_current_wal_lsn()), 8) where not pg_is_in_recovery()")
-		if timeline != "" || err != nil {
-			return timeline, err
+	var timeline string
+	err := awaitWithSlot(ctx, "its promotion", func() (done bool, err error) {
+		timeline, err = p.db.value(ctx, "select left(pg_walfile_name(pg_current_wal_lsn()), 8) where not pg_is_in_recovery()")
+		return timeline != "", err
+	})
+	return timeline, err
+}
+
+// awaitWithSlot waits until done reports true or fails, for slotWaitMax at most. It counts its polls, because the time
+// for which the host has frozen the member must not count.
+func awaitWithSlot(ctx context.Context, what string, done func() (bool, error)) error {
+	for range slotWaitMax / promotionPoll {
+		finished, err := done()
+		if finished || err != nil {
+			return err
 		}
-		machine.Sleep(ctx, promotionPoll)
+		if !machine.Sleep(ctx, promotionPoll) {
+			return ctx.Err()
+		}
 	}
+	return fmt.Errorf("the primary has waited %v for %s", slotWaitMax, what)
 }
 
 // onPromote is the pool's on_promote command, for which clients wait.
@@ -127,12 +141,7 @@ func (p *primary) list(ctx context.Context, standbys []string) error {
 	if err := write(nextMemoFile, p.memo.String()); err != nil {
 		return err
 	}
-	for readMemo().String() != p.memo.String() {
-		if !machine.Sleep(ctx, promotionPoll) {
-			return ctx.Err()
-		}
-	}
-	return nil
+	return awaitWithSlot(ctx, "the pool's metadata", func() (bool, error) { return readMemo().String() == p.memo.String(), nil })
 }
 
 // sendersSQL returns the end of the WAL, and then a row for each sender. A copy that reports more than it was sent
@@ -176,6 +185,7 @@ func (p *primary) maintain(ctx context.Context) error {
 	if err := p.setPassword(ctx); err != nil {
 		return err
 	}
+	p.checkCollation(ctx)
 	outdated, err := p.needsRestart(ctx)
 	if err != nil {
 		return err
@@ -211,7 +221,7 @@ func (p *primary) restart(ctx context.Context) error {
 	if err := p.startServer(ctx); err != nil {
 		return err
 	}
-	if err := p.server.awaitOpen(ctx); err != nil {
+	if err := awaitWithSlot(ctx, "its restart", p.server.opened); err != nil {
 		return err
 	}
 	p.isOpen = true

@@ -33,7 +33,7 @@ func replay(ctx context.Context, repository, until, dir string, settings ...stri
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(backrestDir(dir)) }() // pgBackRest may still be fetching WAL into it
-	settings = append(settings, fmt.Sprintf("restore_command=%s pgbackrest-get %s %%f %%p", program, repository))
+	settings = append(settings, restoreCommand(repository))
 	r := &recovery{}
 	if until != "" {
 		r.server, r.socketDir, err = startAside(ctx, dir, append(settings, "recovery_target_time="+until, "recovery_target_action=promote")...)
@@ -56,10 +56,14 @@ func replay(ctx context.Context, repository, until, dir string, settings ...stri
 		err = errors.New("the archived WAL has a gap")
 	}
 	if err != nil {
-		r.stop(stopImmediately)
+		r.stop(stopImmediately, quitLimit)
 		return nil, err
 	}
 	return r, nil
+}
+
+func restoreCommand(repository string) string {
+	return fmt.Sprintf("restore_command=%s pgbackrest-get %s %%f %%p", program, repository)
 }
 
 // download restores the files of the last backup before a time.
@@ -105,14 +109,23 @@ func segmentStart(name string) int64 {
 	return high<<32 + low*pgrules.SegmentBytes
 }
 
+// keepWAL has no archive_command, so the WAL of a new timeline waits until this member is the primary.
+var keepWAL = []string{"archive_mode=on", "archive_command="}
+
 // restoreNew restores the backups into newDir, and stops the server.
 func restoreNew(ctx context.Context, repository, until string) (*recovery, error) {
-	// Without an archive_command, the WAL of the new timeline waits until this member is the primary.
-	r, err := replay(ctx, repository, until, newDir, "archive_mode=on", "archive_command=")
+	r, err := replay(ctx, repository, until, newDir, keepWAL...)
 	if err != nil {
 		return nil, fmt.Errorf("the restore failed: %w", err)
 	}
-	r.stop(stopCleanly)
+	if repository != bucket() { // for lost copies, any data is better than none
+		err = r.ensureOpens(ctx, repository, until)
+	}
+	if err != nil {
+		r.stop(stopImmediately, quitLimit)
+		return nil, fmt.Errorf("the restore failed: %w", err)
+	}
+	r.stop(stopCleanly, stopLimit)
 	return r, nil
 }
 
@@ -149,8 +162,8 @@ func rehearse(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	defer r.stop(stopImmediately)
-	if err := execute(client(ctx, r.socketDir, "pg_dumpall", "--file=/dev/null", "--no-sync")); err != nil {
+	defer r.stop(stopImmediately, quitLimit)
+	if err := execute(client(ctx, r.socketDir, "pg_dumpall", "--file=/dev/null", "--no-sync", lockWaitOption)); err != nil {
 		return err
 	}
 	return write(rehearsedFile, timestamp(time.Now()))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -68,16 +69,24 @@ func serverStatus(dir string) string {
 // isOpen reports whether the server accepts connections.
 func (s *server) isOpen() bool { return serverStatus(s.dir) == "ready" }
 
+// opened is isOpen, and fails once the server has ended.
+func (s *server) opened() (bool, error) {
+	if s.hasEnded() {
+		return false, s.err
+	}
+	return s.isOpen(), nil
+}
+
 func (s *server) awaitOpen(ctx context.Context) error {
-	for !s.isOpen() {
-		if s.hasEnded() {
-			return s.err
+	for {
+		open, err := s.opened()
+		if open || err != nil {
+			return err
 		}
 		if !machine.Sleep(ctx, 50*time.Millisecond) {
 			return ctx.Err()
 		}
 	}
-	return nil
 }
 
 // The signals that PostgreSQL stops at.
@@ -86,9 +95,25 @@ const (
 	stopImmediately = syscall.SIGQUIT
 )
 
-func (s *server) stop(how syscall.Signal) {
-	_ = s.process.Signal(how) // it may have ended
-	<-s.ended
+// How long a server may take to stop. The primary's clients are refused meanwhile, and it has just made a checkpoint.
+const (
+	stopLimit        = 5 * time.Minute
+	primaryStopLimit = 15 * time.Second
+	quitLimit        = 10 * time.Second // PostgreSQL kills its own processes after 5 s
+)
+
+// stop ends the server, by force once the limit has passed. No commit is lost by that: the next start replays the WAL.
+func (s *server) stop(how syscall.Signal, limit time.Duration) {
+	for _, signal := range []syscall.Signal{how, stopImmediately, syscall.SIGKILL} {
+		_ = s.process.Signal(signal) // it may have ended
+		select {
+		case <-s.ended:
+			return
+		case <-time.After(limit):
+			log.Printf("the server hasn't stopped within %v", limit)
+		}
+		limit = quitLimit
+	}
 }
 
 // startAside starts a server that only this process knows, on other data than the member's.
@@ -105,7 +130,7 @@ func startAside(ctx context.Context, dir string, settings ...string) (_ *server,
 		return nil, "", err
 	}
 	file := filepath.Join(socketDir, "postgresql.conf")
-	if err := write(file, baseSettings(customers).File()); err != nil {
+	if err := write(file, baseSettings(keepTextSearch(dir, customers)).File()); err != nil {
 		return nil, "", err
 	}
 	s, err := startServer(dir, file, slices.Concat([]string{
@@ -116,7 +141,7 @@ func startAside(ctx context.Context, dir string, settings ...string) (_ *server,
 		return nil, "", err
 	}
 	if err := s.awaitOpen(ctx); err != nil {
-		s.stop(stopImmediately)
+		s.stop(stopImmediately, quitLimit)
 		return nil, "", err
 	}
 	return s, socketDir, nil

@@ -3,6 +3,7 @@ package pgmember
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -22,6 +23,17 @@ func localSession(socketDir string) *session {
 	options := adminOptions + " -c synchronous_commit=local -c search_path=pg_catalog -c standard_conforming_strings=on" +
 		" -c log_statement=none -c log_min_error_statement=panic -c log_min_duration_statement=-1" // it sets a password
 	return &session{conninfo: fmt.Sprintf("host=%s user=postgres dbname=postgres application_name=joule default_transaction_isolation='read committed' options='%s'", socketDir, options)}
+}
+
+// databaseSession is localSession for another database than "postgres".
+func databaseSession(socketDir, name string) *session {
+	s := localSession(socketDir)
+	s.conninfo += " dbname=" + conninfoValue(name)
+	return s
+}
+
+func conninfoValue(text string) string {
+	return "'" + strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text) + "'"
 }
 
 func (s *session) open(ctx context.Context) (err error) {

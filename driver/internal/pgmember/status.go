@@ -16,7 +16,7 @@ type status struct {
 }
 
 // faultOrder decides which fault the line shows.
-var faultOrder = []string{dbstatus.FaultSettings, dbstatus.FaultArchive, dbstatus.FaultBackup, dbstatus.FaultRehearsal}
+var faultOrder = []string{dbstatus.FaultSettings, dbstatus.FaultArchive, dbstatus.FaultBackup, dbstatus.FaultRehearsal, dbstatus.FaultCollation}
 
 // change edits the status, and publishes it.
 func (s *status) change(edit func(*dbstatus.Member)) {

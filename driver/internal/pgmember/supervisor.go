@@ -22,13 +22,16 @@ const (
 	observeEvery = 100 * time.Millisecond
 	slotEvery    = 10 * time.Millisecond // a failover waits for this once
 	giveUpPause  = 30 * time.Second      // for which a member shows why it ends
+	slotWaitMax  = 5 * time.Minute       // for anything but a restore. The member then ends, which frees the slot
 )
 
-// supervisor runs a member. Only status, config and outruns are shared with other goroutines.
+// supervisor runs a member. Only status, config and the atomic fields are shared with other goroutines.
 type supervisor struct {
-	status  *status
-	config  *config
-	outruns atomic.Bool // the primary writes faster than its standbys replay
+	status      *status
+	config      *config
+	outruns     atomic.Bool               // the primary writes faster than its standbys replay
+	streamed    atomic.Int64              // the end of this standby's WAL, while it streams and can take over; otherwise 0
+	tailSavedAt atomic.Pointer[time.Time] // see tail.savedAt; nil until the member is the primary
 
 	began   time.Time
 	rules   pgrules.Member
@@ -36,6 +39,8 @@ type supervisor struct {
 	isOpen  bool    // the server has accepted connections
 	db      *session
 	actedAt time.Time // when the last action ended
+
+	collationCheckedAt time.Time
 
 	startErrors   []error // since the rules last heard of a start
 	startVersion  int     // of the configuration with which the server has started
@@ -55,10 +60,11 @@ func supervise(ctx context.Context) error {
 	helping, stopHelpers := context.WithCancel(ctx)
 	asking, stopAsking := context.WithCancel(helping)
 	answers := make(chan answer)
-	helpers.Go(func() { askPrimary(asking, answers) })
+	helpers.Go(func() { s.askPrimary(asking, answers) })
 	helpers.Go(func() { s.guard(helping) })
 	helpers.Go(func() { s.throttle(helping) })
 	helpers.Go(func() { s.keepBackups(helping) })
+	helpers.Go(func() { s.keepTail(helping) })
 
 	facts, err := s.standBy(ctx, answers)
 	stopAsking()
@@ -110,6 +116,7 @@ func (s *supervisor) say(role, text string) { s.status.say(read(copyFile), role,
 
 // standBy follows the rules until they promote this member. It returns the facts of that moment.
 func (s *supervisor) standBy(ctx context.Context, answers <-chan answer) (pgrules.Facts, error) {
+	var waitedWithSlot time.Duration
 	for {
 		facts, err := s.observe(ctx)
 		if err != nil {
@@ -118,7 +125,15 @@ func (s *supervisor) standBy(ctx context.Context, answers <-chan answer) (pgrule
 		if err := s.hear(facts, answers); err != nil {
 			return facts, err
 		}
+		s.noteStreaming(facts)
 		decision := s.rules.Decide(facts)
+		waitedWithSlot += observeEvery
+		if !facts.HasSlot {
+			waitedWithSlot = 0
+		}
+		if waitedWithSlot > slotWaitMax {
+			return facts, fmt.Errorf("it has the slot, and is no primary after %v: %s", slotWaitMax, decision.Text)
+		}
 		if err := s.report(decision); err != nil {
 			return facts, err
 		}
@@ -134,6 +149,14 @@ func (s *supervisor) standBy(ctx context.Context, answers <-chan answer) (pgrule
 		if err != nil {
 			return facts, err
 		}
+	}
+}
+
+func (s *supervisor) noteStreaming(f pgrules.Facts) {
+	if f.Streaming && f.Listed() {
+		s.streamed.Store(f.Received)
+	} else {
+		s.streamed.Store(0)
 	}
 }
 
@@ -185,6 +208,7 @@ func (s *supervisor) observe(ctx context.Context) (pgrules.Facts, error) {
 	}
 	f.Server = pgrules.Running
 	f.Received, f.Replayed, f.Streaming = number(rows[0][0]), number(rows[0][1]), rows[0][2] == "t"
+	s.checkCollation(ctx)
 	f.Outdated, err = s.needsRestart(ctx)
 	return f, err
 }
@@ -318,9 +342,23 @@ func (s *supervisor) stopServer() error {
 	if s.server == nil {
 		return nil
 	}
+	limit := stopLimit
+	if exists(primaryFile) {
+		limit = primaryStopLimit
+		s.endConsumers()
+	}
 	s.db.close()
-	s.server.stop(stopCleanly)
+	s.server.stop(stopCleanly, limit)
 	s.server = nil
 	s.isOpen = false
 	return s.config.change(func(in *configInputs) { in.server = nil })
+}
+
+// endConsumers ends the replication sessions of others than the standbys. A clean shutdown would wait until they have
+// confirmed all WAL.
+func (s *supervisor) endConsumers() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	// If this fails, the shutdown's limit ends them.
+	_ = s.db.exec(ctx, "select pg_terminate_backend(pid) from pg_stat_replication where usename <> 'replicator'")
 }
