@@ -74,11 +74,12 @@ func TestDatabaseUpgrades(t *testing.T) {
 	first := version()
 	c.types(0, "", "db", "connect", "pg", "delete from kept; insert into kept values (1)")
 
-	c.step(0, "pg runs", "db", "upgrade", "pg", "--image", newer)
+	c.step(0, "won't reach times before this upgrade.*pg runs", "db", "upgrade", "pg", "--image", newer)
 	if now := version(); os.Getenv("NEWER_POSTGRES") != "" && now <= first {
 		t.Fatalf("it went from version %s to %s", first, now)
 	}
 	c.types(0, "^7MB\n$", "db", "connect", "pg", "show work_mem")
+	c.types(0, `^t\|'cats':1\n$`, "db", "connect", "pg", "select 'Zoe' < 'adam', to_tsvector('cats')") // as in the release
 	c.types(0, "", "db", "connect", "pg", "insert into kept values (2)")
 
 	// A failed upgrade returns to the version that it began with, and not to the one before that.
@@ -142,6 +143,9 @@ func TestDatabaseKeepsItsData(t *testing.T) {
 	c.types(5, "edited by hand.*ProgressDeadline", "db", "upgrade", "pg", "--minor", "--image", "host")
 	c.step(0, "is backed up continuously", "db", "backup", "pg", "--yes")
 	c.types(7, "no room for pg.*disk_max", "db", "scale", "pg", "--disk", "55000")
+	c.sql("pg", "select pg_create_physical_replication_slot('feed')")
+	c.types(5, "would lose the replication slots feed", "db", "scale", "pg", "--disk", "1500")
+	c.sql("pg", "select pg_drop_replication_slot('feed')")
 	c.step(0, "pg runs with 1000 MHz, 2048 MiB of memory and 1500 MiB of disk", "db", "scale", "pg", "--memory", "2048", "--disk", "1500")
 	c.types(0, `^512MB\|30\n$`, "db", "connect", "pg", "select current_setting('shared_buffers'), current_setting('max_connections')")
 	c.soonSees("of 1500 MiB", "db", "status", "pg")

@@ -48,7 +48,9 @@ func dbCommand(b *frame.Builder) *cli.Command {
 	confirm := func() cli.Flag {
 		return frame.TextFlag("confirm", "the database's `NAME` again, to confirm the loss of data")
 	}
-	yes := func() cli.Flag { return frame.YesFlag("also overwrite manual edits to the database's job") }
+	yes := func() cli.Flag {
+		return frame.YesFlag("also overwrite manual edits to the database's job, and drop its replication slots")
+	}
 	return frame.Group("db", "manage PostgreSQL databases and their backups",
 		b.Command(frame.Leaf{Name: "create", Usage: "create a replicated PostgreSQL database", Args: []string{"NAME"}, Run: createDatabase,
 			Description: "Example: joule db create shop-db --bucket s3://acme-backups --image registry.example/acme/postgres:17",
@@ -215,6 +217,10 @@ func readDatabaseKey(d *postgres.Database) (map[string]string, error) {
 	key := map[string]string{"bucket_key": env("AWS_ACCESS_KEY_ID"), "bucket_secret": env("AWS_SECRET_ACCESS_KEY"), "bucket_region": bucketRegion(d)}
 	if key["bucket_key"] == "" || key["bucket_secret"] == "" {
 		return nil, frame.Invalidf(hintKey, "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY: missing")
+	}
+	if env("AWS_SESSION_TOKEN") != "" {
+		return nil, frame.Invalidf("create a permanent key for this bucket alone, and unset AWS_SESSION_TOKEN",
+			"AWS_SESSION_TOKEN: the key is temporary, and the database's backups would end when it expires")
 	}
 	if file := env("AWS_CA_BUNDLE"); file != "" {
 		pem, err := textfile.Read(file)

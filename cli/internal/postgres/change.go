@@ -54,7 +54,11 @@ func (d *Database) Change(ctx context.Context, before map[string]string) error {
 	}
 	if primary := all.Primary(); primary != nil { // more disk must be possible while the bucket is unreachable
 		d.withoutBackups = primary.Fault == dbstatus.FaultArchive || primary.Fault == dbstatus.FaultBackup
+		if err := d.checkNewPrimary(ctx); err != nil {
+			return err
+		}
 	}
+	d.newImage = d.Settings["image"] != before["image"]
 
 	former := d.job
 	err = d.Apply(ctx)
@@ -62,7 +66,7 @@ func (d *Database) Change(ctx context.Context, before map[string]string) error {
 		return err
 	}
 	d.Say("a copy failed, so the change is undone")
-	d.Settings = before
+	d.Settings, d.newImage = before, false
 	return errors.Join(err, d.submit(ctx, former))
 }
 

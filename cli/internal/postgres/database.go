@@ -49,6 +49,7 @@ type Database struct {
 
 	displaced      bool // another job has its name
 	withoutBackups bool // a change neither waits for a backup, nor fails without one
+	newImage       bool // a change fails if the image sorts text differently
 }
 
 func fail(exit int, hint, format string, args ...any) error {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -29,7 +30,11 @@ func (d *Database) Import(ctx context.Context, file io.Reader) error {
 		unreadable <- compressDump(send, file)
 		_ = send.Close()
 	}()
-	err := d.stream(ctx, sent, io.Discard, "import")
+	var leftOut strings.Builder
+	err := d.stream(ctx, sent, &leftOut, "import")
+	for line := range strings.Lines(leftOut.String()) {
+		d.Say(strings.TrimSpace(line))
+	}
 	failure, refused := errors.AsType[*commandFailure](err)
 	if !refused {
 		return err

@@ -212,6 +212,9 @@ func (d *Database) await(ctx context.Context) error {
 
 func (d *Database) failsStart(m dbstatus.Member) bool {
 	backupsFail := m.Fault == dbstatus.FaultArchive || m.Fault == dbstatus.FaultBackup
+	if d.newImage && m.Fault == dbstatus.FaultCollation {
+		return true
+	}
 	return m.Role == dbstatus.Failed || m.Fault == dbstatus.FaultSettings || backupsFail && !d.withoutBackups
 }
 

@@ -48,9 +48,10 @@ where not exists (select from pg_auth_members where roleid = 'app'::regrole)
 		and (deptype = 'e' or deptype in ('a', 'i') and object.type = 'sequence')) \gexec
 `
 
-// grantSQL takes a role and its password, and prints the name of the apps' database.
-const grantSQL = `select 'create role %[1]s login in role app' where to_regrole('%[1]s') is null \gexec
-alter role %[1]s password '%[2]s';
+// grantSQL takes a role and its password, and prints the name of the apps' database. An import may have created the role.
+const grantSQL = `select 'create role %[1]s' where to_regrole('%[1]s') is null \gexec
+grant app to %[1]s;
+alter role %[1]s login password '%[2]s';
 alter role %[1]s set role = app;
 select current_database();
 `

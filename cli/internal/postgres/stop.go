@@ -29,6 +29,9 @@ func (d *Database) Stop(ctx context.Context) error {
 	if err := d.awaitDeployment(ctx); err != nil {
 		return err
 	}
+	if d.Bucket() != "" {
+		d.warnOfSlots(ctx)
+	}
 	wasOpen := d.Running()
 	d.Items["closed"] = "true"
 	if err := d.save(ctx); err != nil {
@@ -197,7 +200,7 @@ func (d *Database) warnOfUnloggedTables(ctx context.Context) error {
 	}
 	tables, err := d.query(ctx, script)
 	if len(tables) > 0 {
-		d.Say(fmt.Sprintf("warning: no backup has the rows of unlogged tables, so these will be empty after a start: %.500s", strings.Join(tables, ", ")))
+		d.Say(fmt.Sprintf("warning: neither backups nor standbys have the rows of unlogged tables, so these will be empty: %.500s", strings.Join(tables, ", ")))
 	}
 	return err
 }

@@ -14,11 +14,18 @@ import (
 func (d *Database) UpgradeMinor(ctx context.Context, image string) error {
 	before := maps.Clone(d.Settings)
 	d.Settings["image"] = image
+	d.warnOfLostUndo()
 	if err := d.Change(ctx, before); err != nil {
 		return err
 	}
 	delete(d.Items, "before_upgrade") // or an undo that is meant for this upgrade would return to older data
 	return d.save(ctx)
+}
+
+func (d *Database) warnOfLostUndo() {
+	if d.Items["before_upgrade"] != "" {
+		d.Say("warning: after this upgrade, the previous one can't be undone")
+	}
 }
 
 // Upgrade stops the database, and loads a dump of it into a new image. The new version refuses clients until all
@@ -31,6 +38,11 @@ func (d *Database) Upgrade(ctx context.Context, image string) error {
 	if err := old.checkNameFree(ctx); err != nil {
 		return err
 	}
+	if err := d.confirmSlots(ctx); err != nil {
+		return err
+	}
+	d.warnOfLostUndo()
+	d.Say("warning: `joule db restore` won't reach times before this upgrade. Their backups stay at " + d.Bucket() + ", for `joule db create --from`")
 	if err := d.Stop(ctx); err != nil {
 		return err
 	}
