@@ -85,6 +85,7 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 		_, err := d.Nomad.replace(ctx, plan.old.job, plan.job)
 		if err == nil {
 			d.record(ctx, s, plan)
+			err = d.endOverdueRuns(ctx, plan)
 		}
 		return d.outcome("submitted", plan.Changes), err
 	}
@@ -96,6 +97,7 @@ func (d *Deployment) Run(ctx context.Context, s *Spec) (Outcome, error) {
 	}
 	if err == nil {
 		d.record(ctx, s, plan)
+		err = d.endOverdueRuns(ctx, plan)
 	}
 	return out, err
 }

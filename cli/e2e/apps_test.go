@@ -19,6 +19,7 @@ func TestCronJobsSecretsAndSleepingApps(t *testing.T) {
 	sideBySide(t, map[string]func(*testing.T){
 		"a stop ends a cron job's run":       as(stopEndsTheRun),
 		"a run that hangs has a time limit":  as(hungRunIsEnded),
+		"a deploy replaces a run that hangs": as(deployReplacesTheRun),
 		"staging keeps production's secrets": as(stagingKeepsProductionsSecrets),
 		"an app without tasks sleeps":        as(appSleeps),
 	})
@@ -58,6 +59,15 @@ func stopEndsTheRun(c *customer) {
 	c.types(2, "--time-limit: needs --schedule", "deploy", c.image, "--name", "other", "--time-limit", "2h")
 	c.types(0, "report is stopped", "stop", "report")
 	c.awaitRuns("report", "end of the run", func(n map[string]int) bool { return n["dead"] > 0 && len(n) == 1 })
+}
+
+func deployReplacesTheRun(c *customer) {
+	c.deployHangingCron("stuck")
+	c.soonSees(`skips runs.*it skipped \d+ runs?, and its run of .* hasn't ended`, "apps", "stuck")
+	c.soonSees(`stuck fails: it skipped`, "status")
+	c.types(0, "the run of .* is stopped", "deploy", "--name", "stuck", "--command", "sh -c 'echo repaired'")
+	c.soonSees("repaired", "logs", "stuck")
+	c.types(0, "stuck is stopped", "stop", "stuck")
 }
 
 func hungRunIsEnded(c *customer) {

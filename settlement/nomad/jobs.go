@@ -22,6 +22,8 @@ type Job struct {
 	Failure       string    // why its newest task failed, while none runs
 	Capped        string    // why its price cap has refused its newest task, while others run
 	RunFailure    string    // why the last finished run of a periodic job failed
+	Skipped       int       // the times of a periodic job's schedule without a run, since its last but one run; at most SkippedMax
+	RunSince      time.Time // when the run that is in progress was due; zero: there is none
 }
 
 // Allocs counts allocations by their state.
@@ -70,8 +72,7 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		case details == detailsMax:
 		case s.Periodic:
 			details++
-			j.NextRun = c.nextRun(s.ID, opts)
-			j.RunFailure = c.lastRunFailure(s.ID, opts)
+			c.describeRuns(j, s, opts)
 		case tried > 0 && running == 0 && j.Failure == "":
 			details++
 			j.Failure = startcode.Text(c.lastFailure(s.ID, opts))
@@ -83,19 +84,6 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		}
 	}
 	return jobs, nil
-}
-
-// nextRun returns when Nomad starts a periodic job next, or zero if that can't be told.
-func (c *Client) nextRun(id string, opts *api.QueryOptions) (next time.Time) {
-	j, _, err := c.api.Jobs().Info(id, opts)
-	if err != nil || j.Periodic == nil {
-		return next
-	}
-	j.Periodic.Canonicalize()
-	if zone, err := j.Periodic.GetLocation(); err == nil && *j.Periodic.Enabled {
-		next, _ = j.Periodic.Next(time.Now().In(zone))
-	}
-	return next
 }
 
 // lastFailure returns Nomad's words for the latest failure in a job's newest allocation, or "".

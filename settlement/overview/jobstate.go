@@ -17,6 +17,7 @@ const (
 	adviceBudget  = "To let it continue, raise its budget with `joule deploy --name APP --budget AMOUNT`, or with `budget` in the job file."
 	adviceCrashes = "The log shows why the tasks exited: `joule logs APP`. If a new version is the cause: `joule rollback APP`."
 	adviceRun     = "`joule logs APP` shows the run's output."
+	adviceSkipped = "Runs don't overlap. `joule deploy --name APP` ends a run that is past the next one's time, and `--time-limit` ends later ones."
 	adviceResume  = "Ask the operator to resume the account."
 	adviceNoHost  = "It starts as soon as a host fits. To find one sooner, ask for less or allow a higher price."
 )
@@ -38,9 +39,27 @@ func (w *workload) judge(j *job) (_ *joulev1.Condition, code string) {
 		return found[0], codes[0]
 	}
 	if j.nomad != nil && j.nomad.RunFailure != "" && c.Severity < warning {
-		return condition(warning, "last run failed", phrase(j.nomad.RunFailure)+"; "+c.Summary, adviceRun), codeRunFailed
+		c, code = condition(warning, "last run failed", phrase(j.nomad.RunFailure)+"; "+c.Summary, adviceRun), codeRunFailed
 	}
+	if j.nomad == nil || j.nomad.Skipped == 0 {
+		return c, code
+	}
+	if c.Severity < warning {
+		return condition(warning, "skips runs", skippedRuns(j.nomad), adviceSkipped), codeFails
+	}
+	c.Detail = join("; ", c.Detail, skippedRuns(j.nomad))
 	return c, code
+}
+
+func skippedRuns(n *nomad.Job) string {
+	text := "it skipped " + count(n.Skipped, "run", "runs")
+	if n.Skipped == nomad.SkippedMax {
+		text += " or more"
+	}
+	if n.RunSince.IsZero() {
+		return text
+	}
+	return text + ", and its run of " + n.RunSince.Format("2 January 15:04 UTC") + " hasn't ended"
 }
 
 func (w *workload) judgeTasks(j *job) (_ *joulev1.Condition, code string) {
