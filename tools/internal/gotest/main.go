@@ -38,5 +38,5 @@ func dispatch(args []string, out io.Writer) error {
 	case len(args) >= 2 && args[0] == "remaining":
 		return printRemaining(args[1], args[2:], out)
 	}
-	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | noskips FILE ALLOWED | remaining FILE PACKAGES...")
+	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | noskips FILE ALLOWED | remaining FILE PACKAGES")
 }
