@@ -394,6 +394,8 @@ func (x *GatewayHello) GetCoordinates() []float64 {
 type GatewayLoads struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Loads         []*ServiceLoad         `protobuf:"bytes,1,rep,name=loads,proto3" json:"loads,omitempty"`
+	Probe         *GatewayProbe          `protobuf:"bytes,2,opt,name=probe,proto3" json:"probe,omitempty"`       // absent: as before
+	Settings      *GatewayFiles          `protobuf:"bytes,3,opt,name=settings,proto3" json:"settings,omitempty"` // its config and files, for the servers' backups; only over TLS
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -435,6 +437,106 @@ func (x *GatewayLoads) GetLoads() []*ServiceLoad {
 	return nil
 }
 
+func (x *GatewayLoads) GetProbe() *GatewayProbe {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
+func (x *GatewayLoads) GetSettings() *GatewayFiles {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+// GatewayProbe says whether users' requests get through a gateway. It has only the faults that two
+// probes in a row have found.
+type GatewayProbe struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	UnixMs         int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"` // when the server got it
+	Hosts          uint32                 `protobuf:"varint,2,opt,name=hosts,proto3" json:"hosts,omitempty"`                 // that serve
+	UnreachedHosts uint32                 `protobuf:"varint,3,opt,name=unreached_hosts,json=unreachedHosts,proto3" json:"unreached_hosts,omitempty"`
+	HostError      string                 `protobuf:"bytes,4,opt,name=host_error,json=hostError,proto3" json:"host_error,omitempty"`                   // of one of those, after its name
+	CutOffServices uint32                 `protobuf:"varint,5,opt,name=cut_off_services,json=cutOffServices,proto3" json:"cut_off_services,omitempty"` // all of whose serving hosts are unreached
+	PortError      string                 `protobuf:"bytes,6,opt,name=port_error,json=portError,proto3" json:"port_error,omitempty"`                   // why a port for users doesn't answer on the gateway's own machine
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *GatewayProbe) Reset() {
+	*x = GatewayProbe{}
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GatewayProbe) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GatewayProbe) ProtoMessage() {}
+
+func (x *GatewayProbe) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GatewayProbe.ProtoReflect.Descriptor instead.
+func (*GatewayProbe) Descriptor() ([]byte, []int) {
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *GatewayProbe) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *GatewayProbe) GetHosts() uint32 {
+	if x != nil {
+		return x.Hosts
+	}
+	return 0
+}
+
+func (x *GatewayProbe) GetUnreachedHosts() uint32 {
+	if x != nil {
+		return x.UnreachedHosts
+	}
+	return 0
+}
+
+func (x *GatewayProbe) GetHostError() string {
+	if x != nil {
+		return x.HostError
+	}
+	return ""
+}
+
+func (x *GatewayProbe) GetCutOffServices() uint32 {
+	if x != nil {
+		return x.CutOffServices
+	}
+	return 0
+}
+
+func (x *GatewayProbe) GetPortError() string {
+	if x != nil {
+		return x.PortError
+	}
+	return ""
+}
+
 // ServiceLoad is a service's load on one gateway. in_flight and waiting are present values; the
 // counters run from the gateway's start.
 type ServiceLoad struct {
@@ -459,7 +561,7 @@ type ServiceLoad struct {
 
 func (x *ServiceLoad) Reset() {
 	*x = ServiceLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -471,7 +573,7 @@ func (x *ServiceLoad) String() string {
 func (*ServiceLoad) ProtoMessage() {}
 
 func (x *ServiceLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[4]
+	mi := &file_joule_v1_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -484,7 +586,7 @@ func (x *ServiceLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLoad.ProtoReflect.Descriptor instead.
 func (*ServiceLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{4}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ServiceLoad) GetPool() uint32 {
@@ -598,7 +700,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +712,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[5]
+	mi := &file_joule_v1_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +725,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{5}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *KeyLoad) GetName() string {
@@ -667,7 +769,7 @@ type CallerLoad struct {
 
 func (x *CallerLoad) Reset() {
 	*x = CallerLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -679,7 +781,7 @@ func (x *CallerLoad) String() string {
 func (*CallerLoad) ProtoMessage() {}
 
 func (x *CallerLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[6]
+	mi := &file_joule_v1_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -692,7 +794,7 @@ func (x *CallerLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallerLoad.ProtoReflect.Descriptor instead.
 func (*CallerLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{6}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CallerLoad) GetName() string {
@@ -736,7 +838,7 @@ type PrivateCaller struct {
 
 func (x *PrivateCaller) Reset() {
 	*x = PrivateCaller{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +850,7 @@ func (x *PrivateCaller) String() string {
 func (*PrivateCaller) ProtoMessage() {}
 
 func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[7]
+	mi := &file_joule_v1_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +863,7 @@ func (x *PrivateCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivateCaller.ProtoReflect.Descriptor instead.
 func (*PrivateCaller) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{7}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PrivateCaller) GetLeaseId() uint64 {
@@ -804,7 +906,7 @@ type Answers struct {
 
 func (x *Answers) Reset() {
 	*x = Answers{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +918,7 @@ func (x *Answers) String() string {
 func (*Answers) ProtoMessage() {}
 
 func (x *Answers) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[8]
+	mi := &file_joule_v1_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +931,7 @@ func (x *Answers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answers.ProtoReflect.Descriptor instead.
 func (*Answers) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{8}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Answers) GetStatuses() []*StatusCount {
@@ -863,7 +965,7 @@ type StatusCount struct {
 
 func (x *StatusCount) Reset() {
 	*x = StatusCount{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -875,7 +977,7 @@ func (x *StatusCount) String() string {
 func (*StatusCount) ProtoMessage() {}
 
 func (x *StatusCount) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[9]
+	mi := &file_joule_v1_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -888,7 +990,7 @@ func (x *StatusCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusCount.ProtoReflect.Descriptor instead.
 func (*StatusCount) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{9}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StatusCount) GetCode() uint32 {
@@ -917,7 +1019,7 @@ type Histogram struct {
 
 func (x *Histogram) Reset() {
 	*x = Histogram{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1031,7 @@ func (x *Histogram) String() string {
 func (*Histogram) ProtoMessage() {}
 
 func (x *Histogram) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[10]
+	mi := &file_joule_v1_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1044,7 @@ func (x *Histogram) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Histogram.ProtoReflect.Descriptor instead.
 func (*Histogram) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{10}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Histogram) GetCounts() []int64 {
@@ -969,7 +1071,7 @@ type SlotLoad struct {
 
 func (x *SlotLoad) Reset() {
 	*x = SlotLoad{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -981,7 +1083,7 @@ func (x *SlotLoad) String() string {
 func (*SlotLoad) ProtoMessage() {}
 
 func (x *SlotLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[11]
+	mi := &file_joule_v1_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -994,7 +1096,7 @@ func (x *SlotLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlotLoad.ProtoReflect.Descriptor instead.
 func (*SlotLoad) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{11}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *SlotLoad) GetLeaseId() uint64 {
@@ -1029,7 +1131,7 @@ type FollowResponse struct {
 
 func (x *FollowResponse) Reset() {
 	*x = FollowResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1041,7 +1143,7 @@ func (x *FollowResponse) String() string {
 func (*FollowResponse) ProtoMessage() {}
 
 func (x *FollowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[12]
+	mi := &file_joule_v1_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1054,7 +1156,7 @@ func (x *FollowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowResponse.ProtoReflect.Descriptor instead.
 func (*FollowResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{12}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FollowResponse) GetServices() []*Service {
@@ -1139,7 +1241,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1151,7 +1253,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[13]
+	mi := &file_joule_v1_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1164,7 +1266,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{13}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Service) GetPool() uint32 {
@@ -1348,7 +1450,7 @@ type ServiceKey struct {
 
 func (x *ServiceKey) Reset() {
 	*x = ServiceKey{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1462,7 @@ func (x *ServiceKey) String() string {
 func (*ServiceKey) ProtoMessage() {}
 
 func (x *ServiceKey) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[14]
+	mi := &file_joule_v1_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1475,7 @@ func (x *ServiceKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceKey.ProtoReflect.Descriptor instead.
 func (*ServiceKey) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{14}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ServiceKey) GetName() string {
@@ -1414,7 +1516,7 @@ type ServiceMember struct {
 
 func (x *ServiceMember) Reset() {
 	*x = ServiceMember{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1528,7 @@ func (x *ServiceMember) String() string {
 func (*ServiceMember) ProtoMessage() {}
 
 func (x *ServiceMember) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[15]
+	mi := &file_joule_v1_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1541,7 @@ func (x *ServiceMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceMember.ProtoReflect.Descriptor instead.
 func (*ServiceMember) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{15}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ServiceMember) GetLeaseId() uint64 {
@@ -1471,7 +1573,7 @@ type ServiceSlot struct {
 
 func (x *ServiceSlot) Reset() {
 	*x = ServiceSlot{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1585,7 @@ func (x *ServiceSlot) String() string {
 func (*ServiceSlot) ProtoMessage() {}
 
 func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[16]
+	mi := &file_joule_v1_gateway_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1598,7 @@ func (x *ServiceSlot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceSlot.ProtoReflect.Descriptor instead.
 func (*ServiceSlot) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{16}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ServiceSlot) GetSlot() uint32 {
@@ -1557,7 +1659,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[17]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1671,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[17]
+	mi := &file_joule_v1_gateway_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1684,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{17}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListServicesRequest) GetCustomer() string {
@@ -1602,7 +1704,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[18]
+	mi := &file_joule_v1_gateway_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1716,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[18]
+	mi := &file_joule_v1_gateway_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1729,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{18}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListServicesResponse) GetServices() []*ServiceStatus {
@@ -1655,7 +1757,7 @@ type ServiceStatus struct {
 
 func (x *ServiceStatus) Reset() {
 	*x = ServiceStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[19]
+	mi := &file_joule_v1_gateway_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1667,7 +1769,7 @@ func (x *ServiceStatus) String() string {
 func (*ServiceStatus) ProtoMessage() {}
 
 func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[19]
+	mi := &file_joule_v1_gateway_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1680,7 +1782,7 @@ func (x *ServiceStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceStatus.ProtoReflect.Descriptor instead.
 func (*ServiceStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{19}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ServiceStatus) GetService() *Service {
@@ -1705,7 +1807,7 @@ type ListGatewaysRequest struct {
 
 func (x *ListGatewaysRequest) Reset() {
 	*x = ListGatewaysRequest{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[20]
+	mi := &file_joule_v1_gateway_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1717,7 +1819,7 @@ func (x *ListGatewaysRequest) String() string {
 func (*ListGatewaysRequest) ProtoMessage() {}
 
 func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[20]
+	mi := &file_joule_v1_gateway_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1730,7 +1832,7 @@ func (x *ListGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*ListGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{20}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{21}
 }
 
 type ListGatewaysResponse struct {
@@ -1742,7 +1844,7 @@ type ListGatewaysResponse struct {
 
 func (x *ListGatewaysResponse) Reset() {
 	*x = ListGatewaysResponse{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[21]
+	mi := &file_joule_v1_gateway_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +1856,7 @@ func (x *ListGatewaysResponse) String() string {
 func (*ListGatewaysResponse) ProtoMessage() {}
 
 func (x *ListGatewaysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[21]
+	mi := &file_joule_v1_gateway_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1767,7 +1869,7 @@ func (x *ListGatewaysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGatewaysResponse.ProtoReflect.Descriptor instead.
 func (*ListGatewaysResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{21}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListGatewaysResponse) GetGateways() []*GatewayStatus {
@@ -1788,13 +1890,14 @@ type GatewayStatus struct {
 	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`
 	TokenNames    []string               `protobuf:"bytes,7,rep,name=token_names,json=tokenNames,proto3" json:"token_names,omitempty"` // of role gateway; empty: it connects with an operator's token, or with none
 	MeasuredHosts uint32                 `protobuf:"varint,8,opt,name=measured_hosts,json=measuredHosts,proto3" json:"measured_hosts,omitempty"`
+	Probe         *GatewayProbe          `protobuf:"bytes,9,opt,name=probe,proto3" json:"probe,omitempty"` // the latest; absent for a gateway of release 0.5 or before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GatewayStatus) Reset() {
 	*x = GatewayStatus{}
-	mi := &file_joule_v1_gateway_proto_msgTypes[22]
+	mi := &file_joule_v1_gateway_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1909,7 @@ func (x *GatewayStatus) String() string {
 func (*GatewayStatus) ProtoMessage() {}
 
 func (x *GatewayStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_gateway_proto_msgTypes[22]
+	mi := &file_joule_v1_gateway_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1922,7 @@ func (x *GatewayStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayStatus.ProtoReflect.Descriptor instead.
 func (*GatewayStatus) Descriptor() ([]byte, []int) {
-	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{22}
+	return file_joule_v1_gateway_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GatewayStatus) GetName() string {
@@ -1878,11 +1981,18 @@ func (x *GatewayStatus) GetMeasuredHosts() uint32 {
 	return 0
 }
 
+func (x *GatewayStatus) GetProbe() *GatewayProbe {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
 var File_joule_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x16joule/v1/gateway.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\"3\n" +
+	"\x16joule/v1/gateway.proto\x12\bjoule.v1\x1a\x13joule/v1/host.proto\x1a\x17joule/v1/operator.proto\"3\n" +
 	"\tAcmeEntry\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"z\n" +
@@ -1905,9 +2015,20 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\vchecks_keys\x18\n" +
 	" \x01(\bR\n" +
 	"checksKeys\x12 \n" +
-	"\vcoordinates\x18\v \x03(\x01R\vcoordinates\";\n" +
+	"\vcoordinates\x18\v \x03(\x01R\vcoordinates\"\x9d\x01\n" +
 	"\fGatewayLoads\x12+\n" +
-	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\"\xc9\x03\n" +
+	"\x05loads\x18\x01 \x03(\v2\x15.joule.v1.ServiceLoadR\x05loads\x12,\n" +
+	"\x05probe\x18\x02 \x01(\v2\x16.joule.v1.GatewayProbeR\x05probe\x122\n" +
+	"\bsettings\x18\x03 \x01(\v2\x16.joule.v1.GatewayFilesR\bsettings\"\xce\x01\n" +
+	"\fGatewayProbe\x12\x17\n" +
+	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x14\n" +
+	"\x05hosts\x18\x02 \x01(\rR\x05hosts\x12'\n" +
+	"\x0funreached_hosts\x18\x03 \x01(\rR\x0eunreachedHosts\x12\x1d\n" +
+	"\n" +
+	"host_error\x18\x04 \x01(\tR\thostError\x12(\n" +
+	"\x10cut_off_services\x18\x05 \x01(\rR\x0ecutOffServices\x12\x1d\n" +
+	"\n" +
+	"port_error\x18\x06 \x01(\tR\tportError\"\xc9\x03\n" +
 	"\vServiceLoad\x12\x12\n" +
 	"\x04pool\x18\x01 \x01(\rR\x04pool\x12\x1b\n" +
 	"\tin_flight\x18\x02 \x01(\rR\binFlight\x12\x18\n" +
@@ -2020,7 +2141,7 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\x04load\x18\x02 \x01(\v2\x15.joule.v1.ServiceLoadR\x04load\"\x15\n" +
 	"\x13ListGatewaysRequest\"K\n" +
 	"\x14ListGatewaysResponse\x123\n" +
-	"\bgateways\x18\x01 \x03(\v2\x17.joule.v1.GatewayStatusR\bgateways\"\xf1\x01\n" +
+	"\bgateways\x18\x01 \x03(\v2\x17.joule.v1.GatewayStatusR\bgateways\"\x9f\x02\n" +
 	"\rGatewayStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\"\n" +
@@ -2030,7 +2151,8 @@ const file_joule_v1_gateway_proto_rawDesc = "" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1f\n" +
 	"\vtoken_names\x18\a \x03(\tR\n" +
 	"tokenNames\x12%\n" +
-	"\x0emeasured_hosts\x18\b \x01(\rR\rmeasuredHosts*\x92\x01\n" +
+	"\x0emeasured_hosts\x18\b \x01(\rR\rmeasuredHosts\x12,\n" +
+	"\x05probe\x18\t \x01(\v2\x16.joule.v1.GatewayProbeR\x05probe*\x92\x01\n" +
 	"\vMemberState\x12\x1c\n" +
 	"\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15MEMBER_STATE_STARTING\x10\x01\x12\x16\n" +
@@ -2060,7 +2182,7 @@ func file_joule_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_joule_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_joule_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_joule_v1_gateway_proto_goTypes = []any{
 	(MemberState)(0),             // 0: joule.v1.MemberState
 	(SlotState)(0),               // 1: joule.v1.SlotState
@@ -2068,63 +2190,68 @@ var file_joule_v1_gateway_proto_goTypes = []any{
 	(*FollowRequest)(nil),        // 3: joule.v1.FollowRequest
 	(*GatewayHello)(nil),         // 4: joule.v1.GatewayHello
 	(*GatewayLoads)(nil),         // 5: joule.v1.GatewayLoads
-	(*ServiceLoad)(nil),          // 6: joule.v1.ServiceLoad
-	(*KeyLoad)(nil),              // 7: joule.v1.KeyLoad
-	(*CallerLoad)(nil),           // 8: joule.v1.CallerLoad
-	(*PrivateCaller)(nil),        // 9: joule.v1.PrivateCaller
-	(*Answers)(nil),              // 10: joule.v1.Answers
-	(*StatusCount)(nil),          // 11: joule.v1.StatusCount
-	(*Histogram)(nil),            // 12: joule.v1.Histogram
-	(*SlotLoad)(nil),             // 13: joule.v1.SlotLoad
-	(*FollowResponse)(nil),       // 14: joule.v1.FollowResponse
-	(*Service)(nil),              // 15: joule.v1.Service
-	(*ServiceKey)(nil),           // 16: joule.v1.ServiceKey
-	(*ServiceMember)(nil),        // 17: joule.v1.ServiceMember
-	(*ServiceSlot)(nil),          // 18: joule.v1.ServiceSlot
-	(*ListServicesRequest)(nil),  // 19: joule.v1.ListServicesRequest
-	(*ListServicesResponse)(nil), // 20: joule.v1.ListServicesResponse
-	(*ServiceStatus)(nil),        // 21: joule.v1.ServiceStatus
-	(*ListGatewaysRequest)(nil),  // 22: joule.v1.ListGatewaysRequest
-	(*ListGatewaysResponse)(nil), // 23: joule.v1.ListGatewaysResponse
-	(*GatewayStatus)(nil),        // 24: joule.v1.GatewayStatus
-	(*Gateway)(nil),              // 25: joule.v1.Gateway
-	(*Membership)(nil),           // 26: joule.v1.Membership
+	(*GatewayProbe)(nil),         // 6: joule.v1.GatewayProbe
+	(*ServiceLoad)(nil),          // 7: joule.v1.ServiceLoad
+	(*KeyLoad)(nil),              // 8: joule.v1.KeyLoad
+	(*CallerLoad)(nil),           // 9: joule.v1.CallerLoad
+	(*PrivateCaller)(nil),        // 10: joule.v1.PrivateCaller
+	(*Answers)(nil),              // 11: joule.v1.Answers
+	(*StatusCount)(nil),          // 12: joule.v1.StatusCount
+	(*Histogram)(nil),            // 13: joule.v1.Histogram
+	(*SlotLoad)(nil),             // 14: joule.v1.SlotLoad
+	(*FollowResponse)(nil),       // 15: joule.v1.FollowResponse
+	(*Service)(nil),              // 16: joule.v1.Service
+	(*ServiceKey)(nil),           // 17: joule.v1.ServiceKey
+	(*ServiceMember)(nil),        // 18: joule.v1.ServiceMember
+	(*ServiceSlot)(nil),          // 19: joule.v1.ServiceSlot
+	(*ListServicesRequest)(nil),  // 20: joule.v1.ListServicesRequest
+	(*ListServicesResponse)(nil), // 21: joule.v1.ListServicesResponse
+	(*ServiceStatus)(nil),        // 22: joule.v1.ServiceStatus
+	(*ListGatewaysRequest)(nil),  // 23: joule.v1.ListGatewaysRequest
+	(*ListGatewaysResponse)(nil), // 24: joule.v1.ListGatewaysResponse
+	(*GatewayStatus)(nil),        // 25: joule.v1.GatewayStatus
+	(*Gateway)(nil),              // 26: joule.v1.Gateway
+	(*GatewayFiles)(nil),         // 27: joule.v1.GatewayFiles
+	(*Membership)(nil),           // 28: joule.v1.Membership
 }
 var file_joule_v1_gateway_proto_depIdxs = []int32{
 	4,  // 0: joule.v1.FollowRequest.hello:type_name -> joule.v1.GatewayHello
 	5,  // 1: joule.v1.FollowRequest.loads:type_name -> joule.v1.GatewayLoads
-	25, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
-	6,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
-	13, // 4: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
-	10, // 5: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
-	8,  // 6: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
-	7,  // 7: joule.v1.ServiceLoad.keys:type_name -> joule.v1.KeyLoad
-	11, // 8: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
-	12, // 9: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
-	12, // 10: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
-	15, // 11: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
-	26, // 12: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
-	9,  // 13: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
-	18, // 14: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
-	17, // 15: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
-	16, // 16: joule.v1.Service.keys:type_name -> joule.v1.ServiceKey
-	0,  // 17: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
-	1,  // 18: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
-	21, // 19: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
-	15, // 20: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
-	6,  // 21: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
-	24, // 22: joule.v1.ListGatewaysResponse.gateways:type_name -> joule.v1.GatewayStatus
-	3,  // 23: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
-	2,  // 24: joule.v1.GatewayService.GetAcmeEntry:input_type -> joule.v1.AcmeEntry
-	2,  // 25: joule.v1.GatewayService.PutAcmeEntry:input_type -> joule.v1.AcmeEntry
-	14, // 26: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
-	2,  // 27: joule.v1.GatewayService.GetAcmeEntry:output_type -> joule.v1.AcmeEntry
-	2,  // 28: joule.v1.GatewayService.PutAcmeEntry:output_type -> joule.v1.AcmeEntry
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	26, // 2: joule.v1.GatewayHello.gateway:type_name -> joule.v1.Gateway
+	7,  // 3: joule.v1.GatewayLoads.loads:type_name -> joule.v1.ServiceLoad
+	6,  // 4: joule.v1.GatewayLoads.probe:type_name -> joule.v1.GatewayProbe
+	27, // 5: joule.v1.GatewayLoads.settings:type_name -> joule.v1.GatewayFiles
+	14, // 6: joule.v1.ServiceLoad.slots:type_name -> joule.v1.SlotLoad
+	11, // 7: joule.v1.ServiceLoad.answers:type_name -> joule.v1.Answers
+	9,  // 8: joule.v1.ServiceLoad.callers:type_name -> joule.v1.CallerLoad
+	8,  // 9: joule.v1.ServiceLoad.keys:type_name -> joule.v1.KeyLoad
+	12, // 10: joule.v1.Answers.statuses:type_name -> joule.v1.StatusCount
+	13, // 11: joule.v1.Answers.latency:type_name -> joule.v1.Histogram
+	13, // 12: joule.v1.Answers.wait:type_name -> joule.v1.Histogram
+	16, // 13: joule.v1.FollowResponse.services:type_name -> joule.v1.Service
+	28, // 14: joule.v1.FollowResponse.membership:type_name -> joule.v1.Membership
+	10, // 15: joule.v1.FollowResponse.callers:type_name -> joule.v1.PrivateCaller
+	19, // 16: joule.v1.Service.slots:type_name -> joule.v1.ServiceSlot
+	18, // 17: joule.v1.Service.members:type_name -> joule.v1.ServiceMember
+	17, // 18: joule.v1.Service.keys:type_name -> joule.v1.ServiceKey
+	0,  // 19: joule.v1.ServiceMember.state:type_name -> joule.v1.MemberState
+	1,  // 20: joule.v1.ServiceSlot.state:type_name -> joule.v1.SlotState
+	22, // 21: joule.v1.ListServicesResponse.services:type_name -> joule.v1.ServiceStatus
+	16, // 22: joule.v1.ServiceStatus.service:type_name -> joule.v1.Service
+	7,  // 23: joule.v1.ServiceStatus.load:type_name -> joule.v1.ServiceLoad
+	25, // 24: joule.v1.ListGatewaysResponse.gateways:type_name -> joule.v1.GatewayStatus
+	6,  // 25: joule.v1.GatewayStatus.probe:type_name -> joule.v1.GatewayProbe
+	3,  // 26: joule.v1.GatewayService.Follow:input_type -> joule.v1.FollowRequest
+	2,  // 27: joule.v1.GatewayService.GetAcmeEntry:input_type -> joule.v1.AcmeEntry
+	2,  // 28: joule.v1.GatewayService.PutAcmeEntry:input_type -> joule.v1.AcmeEntry
+	15, // 29: joule.v1.GatewayService.Follow:output_type -> joule.v1.FollowResponse
+	2,  // 30: joule.v1.GatewayService.GetAcmeEntry:output_type -> joule.v1.AcmeEntry
+	2,  // 31: joule.v1.GatewayService.PutAcmeEntry:output_type -> joule.v1.AcmeEntry
+	29, // [29:32] is the sub-list for method output_type
+	26, // [26:29] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_gateway_proto_init() }
@@ -2133,6 +2260,7 @@ func file_joule_v1_gateway_proto_init() {
 		return
 	}
 	file_joule_v1_host_proto_init()
+	file_joule_v1_operator_proto_init()
 	file_joule_v1_gateway_proto_msgTypes[1].OneofWrappers = []any{
 		(*FollowRequest_Hello)(nil),
 		(*FollowRequest_Loads)(nil),
@@ -2143,7 +2271,7 @@ func file_joule_v1_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_gateway_proto_rawDesc), len(file_joule_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
