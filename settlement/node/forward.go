@@ -197,6 +197,9 @@ func (n *Node) proposeHere(ctx context.Context, encoded []byte, commands int) ([
 	if n.restoring.Load() {
 		return nil, ErrRestoring
 	}
+	if err := n.awaitReplay(ctx); err != nil {
+		return nil, err
+	}
 	if err := n.resumeFirst(ctx); err != nil {
 		return nil, err
 	}

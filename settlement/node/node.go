@@ -100,6 +100,7 @@ type Node struct {
 	peers   Peers // nil: none
 
 	resume    atomic.Pointer[ledger.Envelope] // nil once it is applied
+	replayed  atomic.Bool                     // see awaitReplay
 	restoring atomic.Bool                     // no command is proposed
 	compact   atomic.Bool                     // every server can read compact records
 	counters  counters
@@ -295,12 +296,16 @@ func (n *Node) propose(ctx context.Context, batch []*submission) {
 	}
 }
 
-// stamp is the time of the next log entry.
+// stamp is the time of the next log entry. Call awaitReplay first.
 func (n *Node) stamp() ledger.Time {
-	n.machine.mu.RLock()
-	applied := n.machine.ledger.Now()
-	n.machine.mu.RUnlock()
+	applied := n.appliedTime()
 	return n.clock.stamp(time.Now(), applied)
+}
+
+func (n *Node) appliedTime() ledger.Time {
+	n.machine.mu.RLock()
+	defer n.machine.mu.RUnlock()
+	return n.machine.ledger.Now()
 }
 
 // Status answers from this server alone, leader or not.

@@ -78,12 +78,16 @@ func (n *Node) ReadHere(fn func(*ledger.Ledger)) error {
 
 // LeaderTerm returns the Raft term in which this server leads, or 0. It waits for the
 // ledger's lock as a host's heartbeat does, so that package leader sees a stall as a pause.
+// It is 0 until the journal's blocks are applied, so that no duty starts on an empty ledger.
 func (n *Node) LeaderTerm() uint64 {
 	if n.pendingResume() != nil {
 		return 0
 	}
 	n.machine.mu.RLock()
 	defer n.machine.mu.RUnlock()
+	if n.machine.unread() > 0 {
+		return 0
+	}
 	return n.store.LeaderTerm()
 }
 
@@ -95,7 +99,26 @@ func (n *Node) Follows(d time.Duration) bool {
 }
 
 // Now is the time that a command would have if this server's clock stamped it now.
-func (n *Node) Now() ledger.Time { return n.stamp() }
+func (n *Node) Now() ledger.Time {
+	applied := n.appliedTime()
+	if applied == 0 { // the ledger may not be loaded or restored yet, so the clock must not start here
+		return ledger.Time(n.clock.wall().UnixMilli())
+	}
+	return n.clock.stamp(time.Now(), applied)
+}
+
+// awaitReplay returns once this server, which must lead, has applied the log that it found at its
+// start. Until then its ledger looks older than it is, or new.
+func (n *Node) awaitReplay(ctx context.Context) error {
+	if n.replayed.Load() {
+		return nil
+	}
+	if err := n.store.LeaderRead(ctx); err != nil {
+		return err
+	}
+	n.replayed.Store(true)
+	return nil
+}
 
 // ErrUnread is returned for a stale read on a server that has started and not yet
 // applied what is in its journal: the ledger would look older than it is, or empty.

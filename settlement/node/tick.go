@@ -75,7 +75,7 @@ func (n *Node) isDue(when func(*ledger.Ledger) (ledger.Time, bool)) bool {
 	at, ok := when(n.machine.ledger)
 	failed := n.machine.failed != nil
 	n.machine.mu.RUnlock()
-	return ok && !failed && at <= n.stamp()
+	return ok && !failed && at <= n.Now()
 }
 
 // allForget says whether all servers know how to forget refusals. Nobody asks
