@@ -81,6 +81,7 @@ func (m *Mirror) dueTables(resyncAt time.Time) (due []kind, wait time.Duration) 
 type listing struct {
 	kind    kind
 	index   uint64
+	lags    bool // it lacks changes that the mirror had before it asked: Nomad's leader can be behind a follower's stream
 	replace func(*store)
 }
 
@@ -89,7 +90,7 @@ func (m *Mirror) list(ctx context.Context, due []kind) error {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	m.mu.Lock()
-	epoch := m.epoch
+	epoch, before := m.epoch, m.tables
 	m.listing = true
 	m.mu.Unlock()
 
@@ -99,6 +100,7 @@ func (m *Mirror) list(ctx context.Context, due []kind) error {
 	defer m.mu.Unlock()
 	if err == nil && epoch == m.epoch {
 		for _, l := range listings {
+			l.lags = l.index < max(before[l.kind].applied, before[l.kind].listed)
 			m.install(l)
 		}
 		m.reportProgress()
@@ -109,6 +111,10 @@ func (m *Mirror) list(ctx context.Context, due []kind) error {
 
 // install replaces a table, and applies the events again that are newer than its list. mu is held.
 func (m *Mirror) install(l listing) {
+	t := &m.tables[l.kind]
+	if l.lags && t.gapless {
+		return
+	}
 	l.replace(&m.store)
 	for _, c := range m.missed {
 		if c.kind == l.kind && c.index > l.index {
@@ -120,9 +126,8 @@ func (m *Mirror) install(l listing) {
 			m.wake(node)
 		}
 	}
-	t := &m.tables[l.kind]
 	t.listed, t.complete = l.index, l.index
-	t.gapless = m.endStream != nil // a stream that had begun later would have started a new epoch
+	t.gapless = m.endStream != nil && !l.lags // a stream that had begun later would have started a new epoch
 	if t.gapless {
 		t.complete = max(l.index, t.streamed)
 	}

@@ -39,7 +39,8 @@ type table struct {
 	listed   uint64 // of the last list; 0: there is none
 	complete uint64 // the mirror has every change up to here
 	streamed uint64 // the current stream has brought every event up to here
-	gapless  bool   // the current stream began before the last list
+	applied  uint64 // of the stream's last change to this table
+	gapless  bool   // the last list and the current stream together have every change
 
 	wanted      uint64    // Nomad's newest index that a reader has seen
 	behindSince time.Time // since when wanted has been ahead of complete

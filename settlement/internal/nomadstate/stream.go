@@ -109,6 +109,7 @@ func (m *Mirror) apply(b *batch) {
 	for _, e := range b.Events {
 		for _, c := range m.changesOf(&e, b.Index) {
 			changed[c.kind] = true
+			m.tables[c.kind].applied = max(m.tables[c.kind].applied, c.index)
 			if m.listing {
 				m.missed = append(m.missed, c)
 			}
