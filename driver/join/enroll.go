@@ -70,7 +70,10 @@ func (s *setup) accept(ctx context.Context, file *hclwrite.File) (err error) {
 	joined := s.loadCluster() == nil
 	// One key in two clusters would let either replay the host's signed records in the other.
 	if joined && !slices.ContainsFunc(s.cfg.Servers, func(url string) bool { return slices.Contains(s.Invitation.Servers, url) }) {
-		return fmt.Errorf("this machine is host %s of the cluster at %s: run `joule leave` first", s.cfg.Host, s.cfg.Servers[0])
+		if err := isKnownAt(ctx, s.cluster, s.Invitation.Servers); err != nil {
+			return fmt.Errorf("this machine is host %s of the cluster at %s, and the invitation's servers don't confirm that they are the same cluster (%s). To change clusters, run `joule leave` first",
+				s.cfg.Host, s.cfg.Servers[0], err.Error())
+		}
 	}
 	dir, err := os.MkdirTemp("", "joule-join-")
 	if err != nil {
@@ -112,6 +115,17 @@ func (s *setup) accept(ctx context.Context, file *hclwrite.File) (err error) {
 	}
 	body.SetAttributeValue("ca_file", cty.StringVal(caFile))
 	return s.put(caFile, []byte(s.Invitation.CA), 0o644)
+}
+
+// isKnownAt returns nil if the host's cluster has moved to these servers, as after a restore: they have a
+// certificate from the cluster's own CA, and they know the host's key.
+func isKnownAt(ctx context.Context, host *hostcall.Caller, servers []string) error {
+	if host.CAFile == "" {
+		return errors.New("the cluster has no CA of its own")
+	}
+	moved := &hostcall.Caller{Host: host.Host, Key: host.Key, CAFile: host.CAFile, Servers: servers}
+	_, err := moved.State(ctx)
+	return err
 }
 
 var notInNames = regexp.MustCompile(`[^A-Za-z0-9_-]+`)
