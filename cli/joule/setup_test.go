@@ -135,6 +135,8 @@ func TestInitJoinRenew(t *testing.T) {
 	}
 	first.prints(0, "supplier show before-the-others", "before-the-others") // the command learns of the other servers
 	killFirst()
+	first.soonPrints("status", "using https://127.0.0.1.*Server s1 doesn't answer.*server +s[23]")
+	first.prints(7, "status --addr https://127.0.0.1:"+first.port, "name another of its cluster with --addr: https://")
 	first.prints(7, "operator certs renew --days 900 --timeout 5s", "s1 +NOT RENEWED.*1 of 3")
 	first.prints(0, "operator certs renew --days 900 --file etc/server/cert.pem", "valid until")
 	first.start()

@@ -18,10 +18,11 @@ import (
 
 func statusCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "status", Usage: "show health, alerts and the server's state", OneServer: true,
+		Name: "status", Usage: "show health, alerts and the server's state",
 		Description: "Customers, suppliers and cashiers see only their own alerts. The exit code is 0 whenever the server responds; scripts should read all_well in the JSON.",
 		Flags:       []cli.Flag{&cli.BoolFlag{Name: "watch", Usage: "refresh until Ctrl-C; JSON has one status per line", DisableDefaultText: true}},
 		Run: func(in *frame.Invocation) error {
+			in.Leaf.OneServer = in.OnCommandLine("addr")
 			st, err := readStatus(in)
 			switch {
 			case err != nil:
@@ -50,7 +51,9 @@ func readStatus(in *frame.Invocation) (_ *status, err error) {
 		if err := in.CLI.Set("consistency", "stale"); err != nil {
 			return nil, err
 		}
-		in.Client = nil
+		if err := in.StayWithServer(); err != nil {
+			return nil, err
+		}
 	}
 	st.health, st.unknown = frame.Call(in, frame.Client.ListAlerts, &joulev1.ListAlertsRequest{})
 	return st, nil

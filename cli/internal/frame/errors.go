@@ -185,7 +185,7 @@ func (in *Invocation) Explain(err error) error {
 		f.Cause = fmt.Errorf("no answer from settlement server %s within %v", in.CLI.String("addr"), in.Timeout)
 		f.Hints = append(f.Hints, "raise --timeout to wait longer; `joule operator raft peers` shows which servers are missing")
 	case notSent:
-		hint := "start a server with `joule dev` or `joule server -config FILE`, or name another with --addr"
+		hint := in.unreachableHint()
 		if untrusted {
 			hint = "set --ca-file FILE or JOULE_CA_FILE to the certificate of the CA that signed the server's certificate; on a host, see ca_file in hostd.hcl"
 		}

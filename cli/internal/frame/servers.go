@@ -4,8 +4,11 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/settlement/client"
@@ -15,18 +18,44 @@ import (
 // others are those that earlier commands have learned. They are only cached, so a file that
 // can't be read or written is no error.
 func (in *Invocation) fallback(addr string) client.Option {
-	path := filepath.Join(in.Deps.CacheDir, fmt.Sprintf("servers-%.8x.json", sha256.Sum256([]byte(addr))))
-	f := client.Fallback{
-		Learned: func(s client.Servers) { _ = cacheServers(path, s) },
+	return client.WithFallback(client.Fallback{
+		Known:   in.cachedServers(addr),
+		Learned: func(s client.Servers) { _ = cacheServers(in.serversPath(addr), s) },
 		Used: func(url string) {
 			in.usedServer.Store(&url)
 			in.Hint("%s is unreachable; using %s of the same cluster", addr, url)
 		},
+	})
+}
+
+func (in *Invocation) serversPath(addr string) string {
+	return filepath.Join(in.Deps.CacheDir, fmt.Sprintf("servers-%.8x.json", sha256.Sum256([]byte(addr))))
+}
+
+func (in *Invocation) cachedServers(addr string) (known client.Servers) {
+	if text, err := os.ReadFile(in.serversPath(addr)); err == nil {
+		_ = json.Unmarshal(text, &known)
 	}
-	if text, err := os.ReadFile(path); err == nil {
-		_ = json.Unmarshal(text, &f.Known)
+	return known
+}
+
+// StayWithServer has the next call dial anew, and go to the server that has answered so far.
+func (in *Invocation) StayWithServer() error {
+	in.Client = nil
+	return in.CLI.Set("addr", in.serverURL())
+}
+
+// unreachableHint says what to do about a server that takes no connection.
+func (in *Invocation) unreachableHint() string {
+	addr := in.CLI.String("addr")
+	others := slices.Sorted(maps.Values(in.cachedServers(addr)))
+	switch {
+	case addr != DefaultAddr && len(others) > 0:
+		return "start that server, or name another of its cluster with --addr: " + strings.Join(others, ", ")
+	case addr != DefaultAddr && in.Login != nil:
+		return "check that the server runs (`systemctl status joule-server` on it), or name another with --addr"
 	}
-	return client.WithFallback(f)
+	return "start a server with `joule dev` or `joule server -config FILE`, or name another with --addr"
 }
 
 // cacheServers replaces the file in one step, since commands may run side by side.
