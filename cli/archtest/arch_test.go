@@ -101,7 +101,7 @@ var table = map[string]rule{
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":         {ours: append([]string{"internal/pending", "settlement/client", "settlement/internal/attest", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
-	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis...),
+	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/provision", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis...),
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme", "golang.org/x/time/rate"}},
 	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
 	"settlement/leader/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -122,7 +122,7 @@ var table = map[string]rule{
 	"settlement/metrics": {
 		ours:   []string{"settlement/api/joule/v1", "raftstore", "settlement/cluster", "settlement/leader/failover", "settlement/ledger", "settlement/node", "settlement/overview"},
 		theirs: []string{"github.com/prometheus/client_golang"}},
-	"settlement/backup/schedule": {ours: []string{"keepalive", "settlement/backup", "settlement/vitals"},
+	"settlement/backup/schedule": {ours: []string{"keepalive", "settlement/backup", "settlement/vitals", "settlement/wire"},
 		theirs: []string{"github.com/rhnvrm/simples3"}},
 	"settlement/overview": {theirs: []string{"github.com/hashicorp/nomad/api"}, ours: []string{"settlement/internal/nomadstate", "internal/dbstatus", "settlement/internal/market", "settlement/internal/reliability", "settlement/tasklog", "settlement/textfile", "settlement/api/joule/v1", "settlement/cluster", "settlement/journal", "settlement/ledger", "settlement/money", "settlement/node",
 		"settlement/nomad", "settlement/order", "settlement/services", "settlement/vitals", "settlement/witness"}},

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
 )
@@ -41,7 +43,7 @@ func TestGatewaysJoinAndLeave(t *testing.T) {
 	first.prints(0, "server init --name s1 --address 127.0.0.1 --domain run.example --nomad http://127.0.0.1:"+first.freePort()+first.flags(), "admin, with the token")
 	own := strings.NewReplacer(":80", ":"+first.freePort(), ":7436", ":"+first.freePort()).Replace(string(first.read("etc/gateway/gateway.hcl")))
 	first.ok(os.WriteFile(filepath.Join(first.dir, "etc/gateway/gateway.hcl"), []byte(own), 0o600))
-	first.start()
+	killFirst := first.start()
 	first.awaitVoters(1)
 	first.startGateway()
 	first.soonPrints("gateway list", "s1 +connected")
@@ -74,8 +76,30 @@ func TestGatewaysJoinAndLeave(t *testing.T) {
 	conn, err := tls.Dial("tcp", https, &tls.Config{RootCAs: roots, ServerName: "shop--acme.run.example"})
 	edge.ok(err)
 	edge.ok(conn.Close())
+	first.soonPrints("gateway list", "edge +connected[^\n]*no host serves")
 	killEdge()
 	first.soonPrints("status", "1 of 2 gateways connected.*Gateway edge isn't connected")
+
+	// A backup has the gateways' settings, also after a restart during which a gateway is down.
+	restore := func(pattern string) *newMachine {
+		m := fresh()
+		first.prints(0, "operator snapshot save "+m.path("joule.backup"), "saved")
+		m.prints(0, "server restore joule.backup --name edge --address 127.0.0.1 --recovery-key-file "+first.path("joule-recovery.key")+m.flags(), pattern)
+		return m
+	}
+	testkit.Until(t, 2*serversLimit, "a scheduled backup with the gateway", func() bool {
+		m := fresh()
+		out, _ := m.command("server restore " + first.path("data.backups") + " --name s1 --address 127.0.0.1 --recovery-key-file " + first.path("joule-recovery.key") + m.flags()).CombinedOutput()
+		time.Sleep(time.Second)
+		return regexp.MustCompile("other gateways +edge").Match(out)
+	})
+	killFirst()
+	first.start()
+	first.awaitVoters(1)
+	restored := restore("joule gateway --config.*other gateways +s1.*NEW ADDRESS .*127.0.0.1:" + first.port)
+	if !bytes.Equal(restored.read("etc/gateway/run-key.pem"), first.read("run-key.pem")) || !bytes.Contains(restored.read("etc/gateway/gateway.hcl"), []byte(https)) {
+		t.Errorf("the restored gateway lacks its certificate or port:\n%s", restored.read("etc/gateway/gateway.hcl"))
+	}
 
 	// Removal ends the access of an invited gateway, and of the first one, whose token is in the tokens_file.
 	first.prints(2, "gateway remove edge", "--yes")
@@ -85,6 +109,9 @@ func TestGatewaysJoinAndLeave(t *testing.T) {
 		first.soonPrints("whoami --token-file "+filepath.Join(m.dir, "etc/gateway/token"), "is revoked")
 	}
 	first.prints(0, "gateway list", "no gateway is connected or invited")
+	if config := restore("joule gateway --config").read("etc/gateway/gateway.hcl"); bytes.Contains(config, []byte(https)) {
+		t.Errorf("a removed gateway's settings were restored:\n%s", config)
+	}
 
 	// A new server gets a gateway with the settings of `server init`.
 	invitation = first.prints(0, "server invite edge --address 127.0.0.1", token)

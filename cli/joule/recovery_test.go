@@ -163,5 +163,5 @@ func TestProtectAnOlderServer(t *testing.T) {
 		return len(files) > 0
 	})
 	fresh := bareMachine(t)
-	fresh.prints(0, "server restore "+m.path("data.backups")+" --address 127.0.0.1 --recovery-key-file "+m.path("joule-recovery.key")+fresh.flags(), "start it")
+	fresh.prints(0, "server restore "+m.path("data.backups")+" --address 127.0.0.1 --recovery-key-file "+m.path("joule-recovery.key")+fresh.flags(), "start it.*NO GATEWAY")
 }

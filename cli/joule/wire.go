@@ -121,7 +121,7 @@ func readBackup(path string, verify bool) (_ *command.Backup, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return &command.Backup{Created: m.Created, Server: m.Server, Program: m.Program, Block: m.Block, Digest: m.Digest, Entries: m.Entries,
+	return &command.Backup{Created: m.Created, Server: m.Server, Address: m.Address, Program: m.Program, Block: m.Block, Digest: m.Digest, Entries: m.Entries,
 		LedgerUnixMs: m.LedgerUnixMs, Accounts: m.Accounts, Leases: m.Leases, Verified: verify, NomadBytes: m.NomadBytes, NomadError: m.NomadError,
 		SettingsBytes: m.SettingsBytes, SettingsError: m.SettingsError}, nil
 }

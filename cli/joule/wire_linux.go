@@ -59,7 +59,7 @@ func runServer(ctx context.Context, configPath string, check bool) error {
 }
 
 func fetchBackup(ctx context.Context, source command.BackupSource, dir string) (string, error) {
-	return daemon.FetchBackup(ctx, daemon.S3Config{URL: source.Place, Region: source.Region, AccessKey: source.AccessKey, SecretKeyFile: source.SecretKeyFile}, dir)
+	return daemon.FetchBackupOf(ctx, daemon.S3Config{URL: source.Place, Region: source.Region, AccessKey: source.AccessKey, SecretKeyFile: source.SecretKeyFile}, dir, source.RecoveryKey)
 }
 
 func runGateway(ctx context.Context, configPath string, check bool) error {

@@ -46,6 +46,8 @@ type Machine struct {
 	BacksUpLocally         bool   // that is the default directory, on the server's own disk
 	// NoNomad is why Init set no Nomad server up, although the operator named no Nomad.
 	NoNomad error
+	// NoGateway is why Restore set no gateway up.
+	NoGateway error
 
 	namesNomad bool     // server.hcl described a Nomad before the setup
 	made       []string // what a failed setup removes, beside filesDir

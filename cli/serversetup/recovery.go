@@ -148,12 +148,7 @@ func (m *Machine) Restore(ctx context.Context, r Restoration) error {
 		if err := errors.Join(writeNew(tokens, files.Files[tokensPath]), access.Append(tokens, r.Operator)); err != nil {
 			return nil, err
 		}
-		if domain := config.Get("first_gateway.domain"); domain != "" {
-			gateway := &Gateway{Domain: domain, ACMEEmail: config.Get("first_gateway.acme_email"), Check: r.CheckGateway}
-			if err := m.writeGateway(ctx, gateway, "gateway-"+r.Operator.Name, authority.CertFile, tokens); err != nil {
-				return nil, err
-			}
-		}
+		m.NoGateway = m.restoreGateway(ctx, r, config, authority.CertFile, tokens)
 		files.Files[tokensPath], err = os.ReadFile(tokens)
 		if err != nil {
 			return nil, err
@@ -161,6 +156,11 @@ func (m *Machine) Restore(ctx context.Context, r Restoration) error {
 		files.CertPem, files.KeyPem, err = authority.Certify(m.Server)
 		return files, err
 	}, found)
+}
+
+// HasMoved reports whether no server of the backup's cluster had this machine's address.
+func (m *Machine) HasMoved(s *provision.Settings) bool {
+	return len(s.Servers) > 0 && !slices.Contains(s.Servers, m.URL())
 }
 
 // restoreAuthority writes the backup's CA into the operator's directory.

@@ -102,6 +102,14 @@ groups:
           summary: "Nomad refuses a server's token, so no new task starts through it."
           action: "Put a valid token with the servers' policy into `nomad_token_file`. Nothing has to restart."
 
+      - alert: JouleProbeFails
+        expr: joule_probe_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Nomad schedules no job, requests don't get through a gateway, or no host takes work."
+          action: "The label `probe` says which. `joule status` on that server shows the error."
+
       - alert: JouleNoGateway
         expr: min by (job) (joule_server_unreachable_services) > 0
         for: 30s

@@ -47,6 +47,8 @@ type Meta struct {
 	Leases       uint64 `json:"leases"`
 	StateBytes   int64  `json:"state_bytes"`
 
+	Address string `json:"address,omitempty"` // of that server's API; releases up to 0.5 don't record it
+
 	NomadBytes int64   `json:"nomad_bytes,omitempty"` // of Nomad's state; 0: the backup doesn't have it
 	NomadError string  `json:"nomad_error,omitempty"` // why Nomad's state is missing, if it belongs in the backup
 	nomad      *[]byte // what WithNomad found; a pointer keeps Meta comparable

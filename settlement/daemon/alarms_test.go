@@ -50,6 +50,7 @@ type drill struct {
 	node                       *node.Node // of s2
 	nomadStatus                atomic.Int32
 	jobWaits, diskIsNearlyFull atomic.Bool
+	driverIsUnhealthy          atomic.Bool
 	serviceIsIgnored           atomic.Bool // a service's allocation waits on a host that doesn't take it up
 
 	healthy samples
@@ -65,9 +66,10 @@ var ignoredService = map[string]string{
 	"/v1/job/web":             webJob,
 	"/v1/job/web/allocations": "[]",
 	"/v1/allocations":         `[{"ID": "w1", "Namespace": "acme", "JobID": "web", "NodeID": "n1", "DesiredStatus": "run", "ClientStatus": "pending", "CreateTime": 1}]`,
-	"/v1/nodes": `[{"ID": "n1", "Status": "ready", "NodeResources": {},
-		"Drivers": {"joule": {"Healthy": true, "Attributes": {"driver.joule.host": "h1", "driver.joule.guarded_downloads": "true", "driver.joule.nomad_guard": "true"}}}}]`,
 }
+
+const nodeList = `[{"ID": "n1", "Status": "ready", "SchedulingEligibility": "eligible", "NodeResources": {},
+	"Drivers": {"joule": {"Healthy": %v, "Attributes": {"driver.joule.host": "h1", "driver.joule.guarded_downloads": "true", "driver.joule.nomad_guard": "true"}}}}]`
 
 func newDrill(t *testing.T) *drill {
 	d := &drill{servers: newServers(t, 3, 3)}
@@ -80,6 +82,10 @@ func newDrill(t *testing.T) *drill {
 			w.WriteHeader(int(status))
 		case r.URL.Query().Has("wait"): // a blocking query
 			<-r.Context().Done()
+		case r.URL.Path == "/v1/jobs" && r.Method == http.MethodPut, r.URL.Path == "/v1/evaluation/probe":
+			_, _ = io.WriteString(w, `{"EvalID": "probe", "Status": "complete"}`)
+		case r.URL.Path == "/v1/nodes":
+			_, _ = fmt.Fprintf(w, nodeList, !d.driverIsUnhealthy.Load())
 		case r.URL.Path == "/v1/evaluations" && d.jobWaits.Load():
 			_, _ = io.WriteString(w, `[{"Namespace": "acme", "JobID": "train", "Status": "blocked", "FailedTGAllocs": {"main": {}}}]`)
 		case ignoredService[r.URL.Path] != "" && d.serviceIsIgnored.Load():
@@ -181,6 +187,17 @@ func TestEveryAlarmRings(t *testing.T) {
 		return evaluate(t, d.healthy, d.healthy, time.Hour, "ALERTS")
 	})
 
+	d.driverIsUnhealthy.Store(true)
+	d.eventually("no host takes work", func() error {
+		d.session(0, key)
+		if shown := d.alerts(0); !slices.Contains(shown, "no_host_takes_work") {
+			time.Sleep(200 * time.Millisecond)
+			return fmt.Errorf("got the alerts %q", shown)
+		}
+		return d.ringsOn(d.scrape(), 5*time.Minute, "ProbeFails")
+	})
+	d.driverIsUnhealthy.Store(false)
+
 	unbalanced := maps.Clone(d.healthy) // no command can do this to a ledger
 	for series := range unbalanced {
 		if strings.HasPrefix(series, "joule_ledger_balance_sum") {
@@ -237,9 +254,11 @@ func TestEveryAlarmRings(t *testing.T) {
 // neglect gives a stopped server an old backup, a directory that takes no new one, a lost archive, and a certificate for nine days.
 func (d *drill) neglect(cfg *Config) {
 	dir := cfg.Backup.Dir
+	made := must(filepath.Glob(dir + "/*.backup"))[0]
+	prefix := made[:strings.LastIndex(made, "-")]
 	cert, err := tlsca.CreateCert(d.dir, cfg.RaftCAFile, filepath.Join(d.dir, tlsca.CAKeyFile), tlsca.CertOptions{Name: "brief", Validity: 9 * 24 * time.Hour})
-	if err = errors.Join(err, os.Rename(must(filepath.Glob(dir + "/*.backup"))[0], dir+"/joule-s1-20200101T000000Z.backup"),
-		os.MkdirAll(dir+"/.joule-s1.partial/in-the-way", 0o700), os.RemoveAll(cfg.History.Dir)); err != nil {
+	if err = errors.Join(err, os.Rename(made, prefix+"-20200101T000000Z.backup"),
+		os.MkdirAll(dir+"/."+filepath.Base(prefix)+".partial/in-the-way", 0o700), os.RemoveAll(cfg.History.Dir)); err != nil {
 		d.t.Fatal(err)
 	}
 	cfg.RaftCertFile, cfg.RaftKeyFile = cert.CertFile, cert.KeyFile

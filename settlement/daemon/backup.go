@@ -3,6 +3,7 @@ package daemon
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -11,12 +12,15 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/backup/schedule"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/server"
 )
 
 // BackupConfig is the backup block of server.hcl. Every server that has one makes its own backups.
@@ -35,8 +39,8 @@ type S3Config struct {
 	SecretKeyFile string `hcl:"secret_key_file"` // mode 0600
 }
 
-// backupSchedule returns the schedule, without Write and Log, or every fault of the block. It is nil if there is no block.
-func (c *Config) backupSchedule() (*schedule.Schedule, error) {
+// backupSchedule returns the schedule, without its functions and Log, or every fault of the block. It is nil if there is no block.
+func (c *Config) backupSchedule(serverID string) (*schedule.Schedule, error) {
 	b := c.Backup
 	if b == nil {
 		return nil, nil
@@ -47,7 +51,8 @@ func (c *Config) backupSchedule() (*schedule.Schedule, error) {
 	if err != nil || every < time.Minute || every > 366*24*time.Hour {
 		fault("every: want a duration from 1m to a year, such as 24h, got %q", b.Every)
 	}
-	s := &schedule.Schedule{Server: c.Name, Every: every, Keep: *cmp.Or(b.Keep, new(7)), Store: schedule.Dir{Path: b.Dir, Server: c.Name, Memory: filepath.Join(c.DataDir, "backup-dir")}}
+	tag := fmt.Sprintf("%.4x", sha256.Sum256([]byte(serverID)))
+	s := &schedule.Schedule{Server: c.Name, Tag: tag, Every: every, Keep: *cmp.Or(b.Keep, new(7)), Store: schedule.Dir{Path: b.Dir, Server: c.Name + "-" + tag, Memory: filepath.Join(c.DataDir, "backup-dir")}}
 	if s.Keep < 1 {
 		fault("keep: want at least 1, got %d", s.Keep)
 	}
@@ -119,24 +124,46 @@ func checkStore(block, dir string, s3 *S3Config) (err error) {
 // nomadStartMax is how long after the server's start a backup waits for Nomad, which starts at the same time.
 const nomadStartMax = 2 * time.Minute
 
-// runBackups backs a node up by a schedule, which may be nil, until ctx ends.
-func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, nomad backup.NomadState, settings backup.SettingsSource, version string, log *slog.Logger) {
+// runBackups backs a node up by a schedule, which may be nil, until ctx ends. It also does so after an upgrade,
+// a recovery, and each of the times that changes returns.
+func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, sc *server.Config, changes func() []time.Time, log *slog.Logger) {
 	if s == nil || n.WaitLeader(ctx) != nil {
 		return
 	}
+	s.InHistory = func(block uint64, digest string) (bool, error) {
+		own, has, err := n.Journal().DigestOf(block)
+		return has && fmt.Sprintf("%x", own) == digest, err
+	}
+	s.Outdated = func(made time.Time, m *backup.Meta) bool {
+		isSince := func(change time.Time) bool {
+			return change.After(made) && change.Before(time.Now())
+		}
+		return m.Program != sc.Version || slices.ContainsFunc(changes(), isSince) || isSince(recoveredAt(n))
+	}
 	nomadStarted := time.Now().Add(nomadStartMax)
 	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
-		meta := backup.Meta{Server: s.Server, Program: version}.WithSettings(settings)
-		whole := meta.WithNomad(ctx, nomad)
+		meta := backup.Meta{Server: s.Server, Address: sc.URL, Program: sc.Version}.WithSettings(sc.Settings)
+		whole := meta.WithNomad(ctx, sc.NomadState)
 		for whole.NomadError != "" && time.Now().Before(nomadStarted) {
 			select {
 			case <-ctx.Done():
 				return ctx.Err()
 			case <-time.After(time.Second):
 			}
-			whole = meta.WithNomad(ctx, nomad)
+			whole = meta.WithNomad(ctx, sc.NomadState)
 		}
 		return n.Backup(ctx, w, whole)
 	}
 	s.Run(ctx)
+}
+
+// recoveredAt returns when the ledger was last restored or recovered; zero: never. Only a later backup
+// shows the next restore which history the operator has chosen.
+func recoveredAt(n *node.Node) (at time.Time) {
+	_ = n.ReadHere(func(l *ledger.Ledger) { // fails only while the node starts or stops
+		if last, recovered := l.LastRecovery(); recovered {
+			at = time.UnixMilli(int64(last.At))
+		}
+	})
+	return at
 }

@@ -30,7 +30,7 @@ func TestBackupBlock(t *testing.T) {
 	}
 	for url, want := range map[string]string{"https://s3.test/b": "https://s3.test b ", "https://s3.test:9000/b/x/y/": "https://s3.test:9000 b x/y/"} {
 		cfg := must(block(s3(url)))
-		if s := must(cfg.backupSchedule()).Store.(*schedule.S3); s.Endpoint+" "+s.Bucket+" "+s.Prefix != want {
+		if s := must(cfg.backupSchedule("")).Store.(*schedule.S3); s.Endpoint+" "+s.Bucket+" "+s.Prefix != want {
 			t.Errorf("%s: got %+v", url, s)
 		}
 		if err := cfg.CheckFiles(); err == nil || !strings.Contains(err.Error(), "backup.s3.secret_key_file") {

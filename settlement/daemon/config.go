@@ -179,7 +179,7 @@ func (c *Config) Validate() error {
 	_, finesErr := c.Fines.enforcer()
 	_, failoverErr := c.Failover.evictor()
 	errs = append(errs, c.Rate.validate(), c.validateAddMoneyURL(), err, finesErr, failoverErr)
-	_, backupErr := c.backupSchedule()
+	_, backupErr := c.backupSchedule("")
 	_, historyErr := c.history()
 	_, tenantsErr := c.Tenants.read()
 	_, _, marketErr := c.Market.read()

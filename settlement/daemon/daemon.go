@@ -64,11 +64,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	sc := server.Default()
 	sc.AddMoneyURL = cfg.AddMoneyURL
 	sc.Name, sc.Version, sc.MetricsPublic, sc.Drainer, sc.Inventory = cfg.Name, version, cfg.MetricsPublic, allocs, view
-	backups, err := cfg.backupSchedule()
-	if err != nil {
-		return err
-	}
-	sc.Nomad, sc.Stall, sc.Settings = view, view.state.Stall, cfg.settings()
+	sc.Nomad, sc.Stall, sc.URL = view, view.state.Stall, cfg.apiURL()
 	sc.NewHosts = newHosts{allocs, cfg.NomadClients}
 	if sc.Courier, err = cfg.Notify.courier(); err != nil {
 		return err
@@ -96,6 +92,12 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		cfg.opened(n)
 	}
 
+	backups, err := cfg.backupSchedule(agent.ID())
+	if err != nil {
+		return err
+	}
+	gateways := cfg.openGatewaySettings(n, log)
+	sc.Settings, sc.KeepGateway = cfg.settings(agent.Membership, gateways), gateways.keep
 	sc.Vitals = cfg.watchVitals(backups, n.HistoryError)
 	sc.ID, sc.Cluster, sc.TempDir = agent.ID(), agent, cfg.DataDir
 	if cfg.raftTLS() {
@@ -141,13 +143,14 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 		return err
 	}
 	loops = append(loops, nomadLoops...)
-	loops = append(loops, p.notary.Run, renewals)
+	loops = append(loops, p.notary.Run, renewals, gateways.run)
 	var running sync.WaitGroup
 	defer func() { fail(nil); running.Wait() }()
 	for _, loop := range append(loops, sc.Reports.Run, taskLogs.Run, sc.HostFront.Run) {
 		running.Go(func() { loop(ctx) })
 	}
-	running.Go(func() { runBackups(ctx, backups, n, sc.NomadState, sc.Settings, version, log) })
+	settingsChanges := func() []time.Time { return append(gateways.firstSeen(), cfg.changedAt()) }
+	running.Go(func() { runBackups(ctx, backups, n, &sc, settingsChanges, log) })
 
 	ln, err := net.Listen("tcp", cfg.Listen)
 	if err != nil {

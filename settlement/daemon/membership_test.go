@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/joulecloud/joule/cli/command"
@@ -17,7 +19,7 @@ import (
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
-// A gateway and the CLI are given one server of three, and find the others.
+// A gateway and the CLI are given one server of three, and find the others. The gateway remembers them.
 func TestClientsLearnTheServers(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 3, 3)
@@ -27,16 +29,20 @@ func TestClientsLearnTheServers(t *testing.T) {
 	given := (leader + 1) % 3
 	url := s.cfgs[given].apiURL()
 
-	runGateway(t, url)
-	for i := range s.cfgs {
-		api := s.api(i)
-		s.eventually("the gateway follows "+s.cfgs[i].Name, func() error {
+	awaitGateway := func(server int, follows bool) {
+		api := s.api(server)
+		s.eventually("the gateway's stream to "+s.cfgs[server].Name, func() error {
 			r, err := api.ListServices(t.Context(), &joulev1.ListServicesRequest{})
-			if len(r.GetDomains()) == 0 {
-				return errors.Join(err, errors.New("it knows no gateway"))
+			if err == nil && (len(r.GetDomains()) > 0) != follows {
+				return fmt.Errorf("it knows the domains %q", r.GetDomains())
 			}
-			return nil
+			return err
 		})
+	}
+	gatewayFile := writeGatewayConfig(t, url)
+	stopGateway := runGateway(t, gatewayFile)
+	for i := range s.cfgs {
+		awaitGateway(i, true)
 	}
 
 	var hints strings.Builder
@@ -57,6 +63,11 @@ func TestClientsLearnTheServers(t *testing.T) {
 		}
 	}
 
+	stopGateway()
+	awaitGateway(leader, false)
+	runGateway(t, gatewayFile)
+	awaitGateway(leader, true)
+
 	api, err := client.Dial(url, "", client.WithFallback(client.Fallback{Known: client.Servers{"of another cluster": s.cfgs[leader].apiURL()}}))
 	if err != nil {
 		t.Fatal(err)
@@ -66,22 +77,31 @@ func TestClientsLearnTheServers(t *testing.T) {
 	}
 }
 
-func runGateway(t *testing.T, server string) {
+func writeGatewayConfig(t *testing.T, server string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "gateway.hcl")
 	text := fmt.Sprintf("domain = \"run.example\"\nhttp = %q\nhosts = %q\nadvertise = %[2]q\nservers = [%[3]q]\n", testkit.Must(loopback.Reserve()), testkit.Must(loopback.Reserve()), server)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	return path
+}
+
+func runGateway(t *testing.T, path string) (stop func()) {
+	t.Helper()
 	cfg, err := gateway.Load(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	done := make(chan error)
-	go func() { done <- gateway.Run(t.Context(), cfg, "test", testLogger(t, "gateway"), nil) }()
-	t.Cleanup(func() {
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() { done <- gateway.Run(ctx, cfg, "test", testLogger(t, "gateway"), nil) }()
+	stop = sync.OnceFunc(func() {
+		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	})
+	t.Cleanup(stop)
+	return stop
 }

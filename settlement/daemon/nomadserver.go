@@ -48,8 +48,8 @@ func (c *Config) nomadServerTLS() (*tls.Config, error) {
 	return &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots, Certificates: []tls.Certificate{*pair}, ServerName: "server." + nomadadmin.Region + ".nomad"}, nil
 }
 
-// administerNomad adds the alerts about Nomad's setup to the server, and the state of the cluster's own
-// Nomad to its backups. It returns the loops to run.
+// administerNomad adds Nomad's probe and the alerts about its setup to the server, and the state of the
+// cluster's own Nomad to its backups. It returns the loops to run.
 func (c *Config) administerNomad(sc *server.Config, client *nomad.Client, t *tenants.Tenants, log *slog.Logger) []func(context.Context) {
 	watcher := &nomadadmin.Watcher{Server: c.Name, API: client.API()}
 	host, _, _ := net.SplitHostPort(c.Listen) // validated
@@ -58,8 +58,10 @@ func (c *Config) administerNomad(sc *server.Config, client *nomad.Client, t *ten
 	}
 	others := sc.TenantAlerts
 	sc.TenantAlerts = func() []*joulev1.Alert { return slices.Concat(watcher.Alerts(), others()) }
+	prober := nomadadmin.NewProber(client)
+	sc.NomadProbe = prober.Err
 	if c.NomadServer == nil {
-		return []func(context.Context){watcher.Run}
+		return []func(context.Context){prober.Run, watcher.Run}
 	}
 
 	own := &nomadadmin.Servers{
@@ -69,7 +71,7 @@ func (c *Config) administerNomad(sc *server.Config, client *nomad.Client, t *ten
 	}
 	sc.NomadState = own
 	// Until the bootstrap, the token would be reported as one without rights.
-	return []func(context.Context){func(ctx context.Context) {
+	return []func(context.Context){prober.Run, func(ctx context.Context) {
 		own.Bootstrap(ctx)
 		watcher.Run(ctx)
 	}}

@@ -199,7 +199,8 @@ limits {
 #   gossip_key_file = "/etc/joule/server/nomad-gossip.key"   # only passed on to servers that join
 # }
 
-# The gateway that `joule server restore` sets up, and the default settings of invited gateways.
+# The gateway that `joule server restore` sets up if no gateway has reported its settings, and the default
+# settings of invited gateways.
 # first_gateway {
 #   domain     = "run.example.com"
 #   acme_email = "ops@example.com"

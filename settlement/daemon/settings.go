@@ -5,14 +5,16 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/internal/atomicfile"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/provision"
 )
 
-// FirstGatewayConfig is the first_gateway block of server.hcl. `joule server restore` sets a gateway up by it,
-// and so does an invitation that names no other settings.
+// FirstGatewayConfig is the first_gateway block of server.hcl. `joule server restore` sets a gateway up by it if
+// the backup has no gateway's own settings, and so does an invitation that names none.
 type FirstGatewayConfig struct {
 	Domain    string `hcl:"domain"`
 	ACMEEmail string `hcl:"acme_email,optional"`
@@ -23,14 +25,29 @@ const restoredPrefix = "restored-"
 
 // settings returns what backups keep of this server's settings; nil if it has no key to encrypt them with,
 // or is no part of a real cluster.
-func (c *Config) settings() backup.SettingsSource {
-	if c.SecretsKeyFile == "" || c.path == "" || !c.raftTLS() {
+func (c *Config) settings(membership func() *joulev1.Membership, gateways *gatewaySettings) backup.SettingsSource {
+	if !c.backsUpSettings() {
 		return nil
 	}
-	return serverSettings{c}
+	return serverSettings{c, membership, gateways}
 }
 
-type serverSettings struct{ *Config }
+func (c *Config) backsUpSettings() bool { return c.SecretsKeyFile != "" && c.path != "" && c.raftTLS() }
+
+// changedAt returns when server.hcl was last written; zero if that is unknown, or no backup has the file.
+func (c *Config) changedAt() time.Time {
+	info, err := os.Stat(c.path)
+	if err != nil || !c.backsUpSettings() {
+		return time.Time{}
+	}
+	return info.ModTime().Truncate(time.Second) // as the times of backups are
+}
+
+type serverSettings struct {
+	*Config
+	membership func() *joulev1.Membership
+	gateways   *gatewaySettings
+}
 
 // Save implements backup.SettingsSource.
 func (s serverSettings) Save() ([]byte, error) {
@@ -46,7 +63,12 @@ func (s serverSettings) Save() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	saved := provision.Settings{Config: packed.Config, Files: packed.Files, ReceiptKeys: map[string][]byte{}}
+	saved := provision.Settings{Config: packed.Config, Files: packed.Files, ReceiptKeys: map[string][]byte{}, Gateways: s.gateways.current()}
+	for _, server := range s.membership().GetServers() {
+		if server.Url != "" {
+			saved.Servers = append(saved.Servers, server.Url)
+		}
+	}
 	entries, err := os.ReadDir(s.DataDir)
 	if err != nil {
 		return nil, err

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"log/slog"
 	"math/rand/v2"
+	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -35,6 +37,9 @@ type Follower struct {
 	Table  *Table
 	Roster *client.Roster // is told the list of servers; may be nil
 	Log    *slog.Logger
+
+	// Report has the latest probe and the gateway's settings. Each new value is sent once. It may be nil.
+	Report *atomic.Pointer[joulev1.GatewayLoads]
 }
 
 // Run keeps the stream open until ctx ends, reconnecting with backoff.
@@ -113,8 +118,8 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 			defer func() { cancel(nil); <-done }()
 			go func() {
 				defer close(done)
-				f.reportLoads(ctx, func(l []*joulev1.ServiceLoad) error {
-					return st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Loads{Loads: &joulev1.GatewayLoads{Loads: l}}})
+				f.reportLoads(ctx, func(l *joulev1.GatewayLoads) error {
+					return st.Send(&joulev1.FollowRequest{Message: &joulev1.FollowRequest_Loads{Loads: l}})
 				})
 			}()
 		}
@@ -127,12 +132,13 @@ func (f *Follower) follow(ctx context.Context, v *view) (heard bool, _ error) {
 
 // reportLoads sends the server the loads that have changed, periodically and at each surge,
 // until ctx ends.
-func (f *Follower) reportLoads(ctx context.Context, send func([]*joulev1.ServiceLoad) error) {
+func (f *Follower) reportLoads(ctx context.Context, send func(*joulev1.GatewayLoads) error) {
 	tick := time.NewTicker(loadsEvery)
 	defer tick.Stop()
 	surges := f.Table.surges.subscribe()
 	defer surges.unsubscribe()
 	last := map[uint32]*joulev1.ServiceLoad{}
+	var reported *joulev1.GatewayLoads
 	services := f.Table.all()
 	for {
 		var loads []*joulev1.ServiceLoad
@@ -145,15 +151,21 @@ func (f *Follower) reportLoads(ctx context.Context, send func([]*joulev1.Service
 			last[s.pool] = l
 			size += proto.Size(l) + 4
 			if size > loadBytes && len(loads) > 0 {
-				if send(loads) != nil {
+				if send(&joulev1.GatewayLoads{Loads: loads}) != nil {
 					return // Receive returns the cause
 				}
 				loads, size = nil, proto.Size(l)+4
 			}
 			loads = append(loads, l)
 		}
-		if len(loads) > 0 && send(loads) != nil {
+		if len(loads) > 0 && send(&joulev1.GatewayLoads{Loads: loads}) != nil {
 			return
+		}
+		if f.Report != nil && f.Report.Load() != reported {
+			reported = f.Report.Load()
+			if send(f.forServer(reported)) != nil {
+				return
+			}
 		}
 		select {
 		case <-surges.changed:
@@ -171,4 +183,12 @@ func (f *Follower) reportLoads(ctx context.Context, send func([]*joulev1.Service
 			return
 		}
 	}
+}
+
+// forServer leaves the settings, which have private keys, out of a report that isn't sent over TLS.
+func (f *Follower) forServer(report *joulev1.GatewayLoads) *joulev1.GatewayLoads {
+	if strings.HasPrefix(f.Server, "https://") {
+		return report
+	}
+	return &joulev1.GatewayLoads{Probe: report.Probe}
 }

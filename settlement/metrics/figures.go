@@ -8,6 +8,7 @@ import (
 
 var (
 	descNomad        = desc("nomad_error", "1 if this server can't use Nomad, by reason: unreachable (or slower than a second), forbidden.", "why")
+	descProbe        = desc("probe_failing", "1 if a probe fails or has no recent result: nomad (it takes and schedules a job), gateways (each reaches its services), hosts (one takes work).", "probe")
 	descUnplaced     = desc("nomad_unplaced_allocations", "Allocations that can't be placed; absent while Nomad doesn't report them.")
 	descStalled      = desc("nomad_starts_stalled", "1 if tasks have failed to start everywhere since the last one did; absent while Nomad doesn't report it.")
 	descUnreachable  = desc("server_unreachable_services", "Services that users can't reach, because no gateway is connected to this server.")
@@ -27,13 +28,15 @@ var (
 	descBackupFails  = desc("backup_failing", "1 if the last scheduled backup failed.")
 )
 
-var figureDescs = []*prometheus.Desc{descNomad, descUnplaced, descStalled, descUnreachable, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
+var figureDescs = []*prometheus.Desc{descNomad, descProbe, descUnplaced, descStalled, descUnreachable, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
 	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails, descHistoryFails}
 
 // collectFigures shows what the operators' alerts go by. What is unknown is absent.
 func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ...string)) {
 	gauge(descNomad, truth(f.NomadUnreachable), "unreachable")
 	gauge(descNomad, truth(f.NomadRefuses), "forbidden")
+	gauge(descProbe, truth(f.NomadFailsProbe), "nomad")
+	gauge(descProbe, truth(f.GatewayFailsProbe), "gateways")
 	if f.Unplaced != nil {
 		gauge(descUnplaced, float64(*f.Unplaced))
 	}
@@ -42,6 +45,7 @@ func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ..
 	}
 	gauge(descUnreachable, float64(f.UnreachableServices))
 	if l := f.Ledger; l != nil {
+		gauge(descProbe, truth(l.NoHostTakesWork), "hosts")
 		gauge(descHosts, float64(l.Hosts))
 		gauge(descSilent, float64(l.SilentHosts))
 		gauge(descOpen, float64(l.OpenLeases))

@@ -42,10 +42,12 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/guides/operator/nomad.md has the token's policy.")
 	case errors.Is(err, errSlow):
 		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If this persists, check `nomad server members`.")
+		o.nomadProbeAlert(&a)
 	case err != nil:
 		a.add("nomad_unreachable", critical, about("servers"), o.src.Server+" can't reach Nomad, so no new task starts through that server.",
 			"Check `nomad server members`, and `nomad` in server.hcl. The error: "+phrase(err.Error())+".")
 	default:
+		o.nomadProbeAlert(&a)
 		waits, _ := unplaced(ctx)
 		o.stallAlerts(&a)
 		unplacedAlerts(&a, waits)
@@ -55,13 +57,16 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	return a.response(servers, hosts, gateways), ctx.Err()
 }
 
-// silenceAlerts adds the silent hosts, and returns a summary of all.
+// silenceAlerts adds the hosts that are silent or take no work, and returns a summary of all.
 func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string, _ error) {
 	var all fleet
-	var silent []string
+	var silent, faulty []string
 	target := about("capacity")
-	if err := o.eachHost(ctx, 0, 0, o.nodesIfSilent(ctx), func(l *ledger.Ledger, h *host) bool {
+	if err := o.eachHost(ctx, 0, 0, o.knownNodes(ctx), func(l *ledger.Ledger, h *host) bool {
 		all.add(h)
+		if h.state == hostUnhealthy || h.state == hostNotInNomad {
+			faulty = append(faulty, h.Name)
+		}
 		if h.state == hostSilent {
 			silent = append(silent, h.Name)
 			if len(silent) == 1 {
@@ -73,6 +78,7 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 	}); err != nil {
 		return "", err
 	}
+	fleetAlert(a, &all, faulty)
 	if len(silent) > 0 {
 		severity, advice := warning, "Tasks move to other hosts automatically. `joule host list` shows each host's supplier and when it was last seen."
 		if 2*len(silent) > all.hosts {

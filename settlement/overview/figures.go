@@ -13,6 +13,8 @@ import (
 type Figures struct {
 	vitals.Report
 	NomadUnreachable, NomadRefuses bool
+	NomadFailsProbe                bool
+	GatewayFailsProbe              bool           // any that is connected
 	Unplaced                       *int           // allocations that wait for a host; nil: Nomad doesn't say
 	StartsStalled                  *bool          // no task starts; nil: Nomad doesn't say
 	UnreachableServices            int            // for lack of a gateway
@@ -22,6 +24,7 @@ type Figures struct {
 // LedgerFigures are those that come from the ledger.
 type LedgerFigures struct {
 	Hosts, SilentHosts           int // without retired ones
+	NoHostTakesWork              bool
 	OpenLeases                   int
 	Exposure                     int64       // the most that they cost an hour, in nUSD
 	Orders, Appeals, Withdrawals int         // that wait
@@ -32,6 +35,7 @@ type LedgerFigures struct {
 func (o *Overview) Figures(ctx context.Context) Figures {
 	ping, unplaced := o.askPing(), o.askUnplaced()
 	f := Figures{Report: o.src.Vitals(), Ledger: o.ledgerFigures(ctx), UnreachableServices: o.unreachableServices()}
+	f.NomadFailsProbe, f.GatewayFailsProbe = o.nomadProbe() != nil, o.anyGatewayFailsProbe()
 	if _, err := ping(ctx); err != nil {
 		f.NomadRefuses = errors.Is(err, nomad.ErrForbidden)
 		f.NomadUnreachable = !f.NomadRefuses
@@ -48,13 +52,13 @@ func (o *Overview) Figures(ctx context.Context) Figures {
 
 func (o *Overview) ledgerFigures(ctx context.Context) *LedgerFigures {
 	var all fleet
-	hostsErr := o.eachHost(ctx, 0, 0, o.nodesIfSilent(ctx), func(_ *ledger.Ledger, h *host) bool { all.add(h); return true })
+	hostsErr := o.eachHost(ctx, 0, 0, o.knownNodes(ctx), func(_ *ledger.Ledger, h *host) bool { all.add(h); return true })
 	q, queuesErr := o.queues(ctx)
 	exposure, err := o.exposure(ctx)
 	if errors.Join(hostsErr, queuesErr, err) != nil {
 		return nil
 	}
-	return &LedgerFigures{Hosts: all.hosts, SilentHosts: all.states[hostSilent], OpenLeases: int(all.leases), Exposure: exposure,
+	return &LedgerFigures{Hosts: all.hosts, SilentHosts: all.states[hostSilent], NoHostTakesWork: all.takesNoWork(), OpenLeases: int(all.leases), Exposure: exposure,
 		Orders: len(q.orders), Appeals: len(q.appeals), Withdrawals: len(q.withdrawals), OldestWithdrawal: q.requested}
 }
 

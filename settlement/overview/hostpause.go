@@ -6,7 +6,6 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
-	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // wakeGrace is how long a machine may stay off after its pause has ended.
@@ -37,29 +36,26 @@ func (h *host) pauseCondition() *joulev1.Condition {
 	return condition(idle, "paused", detail, "To take work again, run `joule resume` on the machine.")
 }
 
-// nodesIfSilent returns Nomad's nodes only if a host is silent, which a pause may explain. It
-// spares Nomad the list otherwise.
-func (o *Overview) nodesIfSilent(ctx context.Context) map[string]*nomad.Node {
-	silent := false
-	err := o.eachHost(ctx, 0, 0, nil, func(_ *ledger.Ledger, h *host) bool {
-		silent = h.state == hostSilent
-		return !silent
-	})
-	if err != nil || !silent {
-		return nil
-	}
-	return o.knownNodes(ctx)
-}
-
-// Resting returns, by host name, why hosts that are paused or drained get no work. It is empty if
-// Nomad doesn't answer.
+// Resting returns, by host name, why Nomad gives hosts no work. It is empty if Nomad doesn't answer.
 func (o *Overview) Resting(ctx context.Context) map[string]string {
-	reasons := map[string]string{}
-	for name, node := range o.knownNodes(ctx) {
+	reasons, nodes := map[string]string{}, o.knownNodes(ctx)
+	if nodes == nil {
+		return reasons
+	}
+	// The caller's own read reports a ledger that can't be read.
+	_ = o.eachHost(ctx, 0, 0, nodes, func(_ *ledger.Ledger, h *host) bool {
+		if h.state == hostNotInNomad {
+			reasons[h.Name] = "Nomad can't reach it"
+		}
+		return true
+	})
+	for name, node := range nodes {
 		switch {
 		case node.Pause != nil:
 			reasons[name] = "it is paused by its owner"
-		case !node.Open && node.Fault == "":
+		case node.Fault != "":
+			reasons[name] = phrase(node.Fault)
+		case !node.Open:
 			reasons[name] = "it is drained"
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/hcl/v2/hclwrite"
 
@@ -18,7 +19,24 @@ type Settings struct {
 	Config      []byte            `json:"config"`       // server.hcl without the server's own keys
 	Files       map[string][]byte `json:"files"`        // that Config names, by their paths
 	ReceiptKeys map[string][]byte `json:"receipt_keys"` // files with the public keys of old receipts, by their names
+
+	// Releases up to 0.5 don't record these.
+	Servers  []string  `json:"servers,omitempty"`  // the URLs at which hosts know the servers
+	Gateways []Gateway `json:"gateways,omitempty"` // the oldest first
 }
+
+// Gateway is a gateway's settings, as it has reported them.
+type Gateway struct {
+	Name        string            `json:"name"`
+	Token       string            `json:"token"` // the name of its token
+	FirstSeen   time.Time         `json:"first_seen"`
+	Coordinates []float64         `json:"coordinates,omitempty"`
+	Config      []byte            `json:"config"`          // see PackGateway
+	Files       map[string][]byte `json:"files,omitempty"` // that Config names, by their paths
+}
+
+// Parse returns the gateway's configuration.
+func (g *Gateway) Parse() (Config, error) { return parseConfig("the backup's gateway.hcl", g.Config) }
 
 const settingsPurpose = "joule settings backup v1"
 

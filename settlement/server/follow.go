@@ -141,7 +141,7 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 				if m.GetLoads() == nil {
 					return invalid("follow: want loads after hello, got %T", m.GetMessage())
 				}
-				s.gateways.recordLoads(g, m.GetLoads().GetLoads())
+				s.recordReport(g, m.GetLoads())
 			case <-alive.C:
 				_ = s.node.ReadHere(s.callers.dropEnded) // fails only while the node starts or stops
 				if c := callerOf(ctx); c.byLedger || g.TokenName != "" {
@@ -158,6 +158,18 @@ func (s *gatewayServer) streamServices(ctx context.Context, st *followStream, g 
 				return ended(ctx)
 			}
 		}
+	}
+}
+
+// recordReport stores what a gateway says about its services or about itself.
+func (s *gatewayServer) recordReport(g *gateway, report *joulev1.GatewayLoads) {
+	if report.Probe != nil {
+		s.gateways.recordProbe(g, report.Probe)
+	} else {
+		s.gateways.recordLoads(g, report.Loads)
+	}
+	if report.Settings != nil && s.cfg.KeepGateway != nil {
+		s.cfg.KeepGateway(g.hello, report.Settings)
 	}
 }
 

@@ -143,7 +143,7 @@ func (gs *gateways) statuses(n Node, tokensAge time.Duration) []*joulev1.Gateway
 
 // status describes the gateway; mu is held.
 func (g *gateway) status() *joulev1.GatewayStatus {
-	status := &joulev1.GatewayStatus{Name: g.Name, State: overview.GatewayConnected, SinceUnixMs: g.connected.UnixMilli(), Address: g.Address, Domain: g.domain, Version: g.release}
+	status := &joulev1.GatewayStatus{Name: g.Name, State: overview.GatewayConnected, SinceUnixMs: g.connected.UnixMilli(), Address: g.Address, Domain: g.domain, Version: g.release, Probe: g.probe}
 	if !g.disconnected.IsZero() {
 		status.State, status.SinceUnixMs = overview.GatewayUnreachable, g.disconnected.UnixMilli()
 	}

@@ -43,6 +43,7 @@ type gateways struct {
 // gateway is one gateway with its last reported loads.
 type gateway struct {
 	*joulev1.Gateway
+	hello        *joulev1.GatewayHello
 	domain       string
 	release      string
 	at           *geo.Point // nil: not known
@@ -51,6 +52,7 @@ type gateway struct {
 	loads        map[uint32]*joulev1.ServiceLoad // by pool
 	means        map[uint32]average
 	baselines    map[uint32][]baseline
+	probe        *joulev1.GatewayProbe // nil: it has sent none
 	connected    time.Time
 	disconnected time.Time // zero: it is connected
 }
@@ -91,7 +93,7 @@ func (gs *gateways) add(h *joulev1.GatewayHello) (g *gateway, end func(), err er
 	if old == nil && len(gs.known) >= gatewaysMax {
 		return nil, nil, overloaded(gatewayGrace, "%d gateways follow this server", gatewaysMax)
 	}
-	g = &gateway{Gateway: h.Gateway, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
+	g = &gateway{Gateway: h.Gateway, hello: h, domain: strings.ToLower(h.Domain), loads: map[uint32]*joulev1.ServiceLoad{}, means: map[uint32]average{}}
 	g.baselines, g.connected = map[uint32][]baseline{}, time.Now()
 	g.forUsers = overview.Gateway{Name: g.Name, Domain: g.domain, PlainHTTP: h.PlainHttp, ACME: h.Acme, Port: h.Port, TCP: h.TcpPorts, MySQL: h.MysqlPorts}
 	g.checksKeys, g.release = h.ChecksKeys, h.Version
@@ -148,6 +150,14 @@ func (gs *gateways) recordLoads(g *gateway, loads []*joulev1.ServiceLoad) {
 	case gs.news <- struct{}{}:
 	default:
 	}
+}
+
+// recordProbe stores a gateway's latest probe.
+func (gs *gateways) recordProbe(g *gateway, probe *joulev1.GatewayProbe) {
+	gs.mu.Lock()
+	defer gs.mu.Unlock()
+	probe.UnixMs = time.Now().UnixMilli()
+	g.probe = probe
 }
 
 // loadsMax bounds the services of one gateway.

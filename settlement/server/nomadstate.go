@@ -17,7 +17,7 @@ import (
 func (o operatorService) metaWithNomad(ctx context.Context, out chunks) (backup.Meta, error) {
 	done := make(chan backup.Meta, 1)
 	go func() {
-		done <- backup.Meta{Server: o.cfg.Name, Program: o.cfg.Version}.WithSettings(o.cfg.Settings).WithNomad(ctx, o.cfg.NomadState)
+		done <- backup.Meta{Server: o.cfg.Name, Address: o.cfg.URL, Program: o.cfg.Version}.WithSettings(o.cfg.Settings).WithNomad(ctx, o.cfg.NomadState)
 	}()
 	for {
 		select {

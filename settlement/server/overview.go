@@ -25,7 +25,7 @@ func (s *Server) overviewSources() overview.Sources {
 		Server: s.cfg.Name, PaymentPage: s.cfg.AddMoneyURL != "", Node: s.node, History: s.history, Witness: s.cfg.Witness, Nomad: s.cfg.Nomad, Cluster: s.cfg.Cluster, Services: s.cfg.Services,
 		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.followers.gateways.connected,
 		GatewayStatuses: func() []*joulev1.GatewayStatus { return s.followers.gateways.statuses(s.node, tokensEvery) },
-		TenantAlerts:    s.cfg.TenantAlerts, Stall: s.cfg.Stall, Market: s.cfg.Market,
+		TenantAlerts:    s.cfg.TenantAlerts, Stall: s.cfg.Stall, NomadProbe: s.cfg.NomadProbe, Market: s.cfg.Market,
 		Now: func() time.Time { return s.now() }, PastJob: s.pastJob, EndedRuns: s.cfg.EndedRuns,
 		GroupOf: func(stored string) string {
 			_, group := jobOf("", stored)

@@ -130,7 +130,11 @@ type Config struct {
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
 
-	Stall func() nomadstate.Stall // may be nil
+	Stall      func() nomadstate.Stall // may be nil
+	NomadProbe func() error            // why Nomad hasn't lately taken and scheduled a job; may be nil
+
+	URL         string                                             // of this server's API, for backups
+	KeepGateway func(*joulev1.GatewayHello, *joulev1.GatewayFiles) // notes a gateway's settings for backups; may be nil
 
 	Market   market.Rules
 	Examiner *examiner.Examiner // nil: hosts aren't measured

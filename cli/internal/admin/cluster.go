@@ -250,6 +250,9 @@ func showBackup(in *frame.Invocation, verify bool) error {
 	return in.Value(m, func(w io.Writer) error {
 		var f output.Fields
 		f.Add("created", "%s by %s, version %s", m.Created, m.Server, m.Program)
+		if m.Address != "" {
+			f.Add("address", "%s", m.Address)
+		}
 		f.Add("block", "%d", m.Block)
 		f.Add("digest", "%s", m.Digest)
 		f.Add("ledger time", "%s", render.Moment(m.LedgerUnixMs))

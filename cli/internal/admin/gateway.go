@@ -204,7 +204,7 @@ func joinGateway(in *frame.Invocation) error {
 }
 
 func dnsAdvice(address string) string {
-	return "once `joule gateway list` shows the gateway as connected, add " + address + " to the wildcard DNS records of the apps' domain"
+	return "once `joule gateway list` has shown the gateway as connected for half a minute, and its probe passes, add " + address + " to the wildcard DNS records of the apps' domain"
 }
 
 // findGateway returns the gateway with a name, or nil, and the others.
@@ -231,12 +231,26 @@ func listGateways(in *frame.Invocation) error {
 			return err
 		}
 		t := output.NewTable(output.Column{Title: "GATEWAY"}, output.Column{Title: "STATE"}, output.Column{Title: "SINCE"}, output.Column{Title: "ADDRESS"},
-			output.Column{Title: "DOMAIN"}, output.Column{Title: "VERSION"}, output.Column{Title: "MEASURED HOSTS", Align: output.Right})
+			output.Column{Title: "DOMAIN"}, output.Column{Title: "VERSION"}, output.Column{Title: "MEASURED HOSTS", Align: output.Right}, output.Column{Title: "PROBE"})
 		for _, g := range resp.Gateways {
-			t.Row(g.Name, g.State, render.Moment(g.SinceUnixMs), cmp.Or(g.Address, "-"), cmp.Or(g.Domain, "-"), cmp.Or(g.Version, "-"), fmt.Sprint(g.MeasuredHosts))
+			t.Row(g.Name, g.State, render.Moment(g.SinceUnixMs), cmp.Or(g.Address, "-"), cmp.Or(g.Domain, "-"), cmp.Or(g.Version, "-"), fmt.Sprint(g.MeasuredHosts), probeWords(g))
 		}
 		return t.Write(w)
 	})
+}
+
+func probeWords(g *joulev1.GatewayStatus) string {
+	switch p := g.Probe; {
+	case p == nil || g.State != "connected":
+		return "-"
+	case p.PortError != "":
+		return "FAILS: its port for users doesn't answer"
+	case p.UnreachedHosts > 0:
+		return fmt.Sprintf("FAILS: reaches %d of %s", p.Hosts-p.UnreachedHosts, render.Count(uint64(p.Hosts), "serving host"))
+	case p.Hosts == 0:
+		return "no host serves"
+	}
+	return "reaches " + render.Count(uint64(g.Probe.Hosts), "serving host")
 }
 
 func removeGateway(in *frame.Invocation) error {

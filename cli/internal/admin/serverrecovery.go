@@ -28,7 +28,7 @@ func recoveryCommands(b *frame.Builder) []*cli.Command {
 	return []*cli.Command{
 		b.Command(frame.Leaf{
 			Name: "restore", Usage: "bring a cluster back on a bare machine, from a backup and the recovery key", Args: []string{"BACKUP"}, Run: restoreServer,
-			Description: "BACKUP is a file, a directory or a bucket's URL; of several backups, the newest is taken. The old servers must stay off. " +
+			Description: "BACKUP is a file, a directory or a bucket's URL; of several backups with this recovery key, the newest is taken, unless their histories differ. The old servers must stay off. " +
 				"Example: joule server restore /mnt/backups --address 10.0.0.1",
 			Flags: slices.Concat([]cli.Flag{addressFlag(), serverNameFlag(), operatorDirFlag(),
 				&cli.StringFlag{Name: "recovery-key-file", Value: serversetup.RecoveryKeyFile, Usage: "`FILE` with the recovery key"},
@@ -135,7 +135,7 @@ func openBackup(in *frame.Invocation) (file string, _ *provision.Settings, _ err
 		return "", nil, fmt.Errorf("--recovery-key-file: %w", err)
 	}
 	file, err = in.Deps.FetchBackup(in.CLI.Context, frame.BackupSource{Place: source.To, AccessKey: source.AccessKey,
-		SecretKeyFile: source.SecretKeyFile, Region: source.Region}, in.CLI.String("dir"))
+		SecretKeyFile: source.SecretKeyFile, Region: source.Region, RecoveryKey: textfile.Trim(string(key))}, in.CLI.String("dir"))
 	if err != nil {
 		return "", nil, fmt.Errorf("BACKUP: %w", err)
 	}
@@ -178,13 +178,14 @@ func restoreServer(in *frame.Invocation) error {
 	}
 	caFile := serversetup.AuthorityIn(dir).CertFile
 	loggedIn := in.SaveFirstLogin(m.URL(), caFile, &joulev1.Person{Name: token.Name, Role: token.Role}, secret)
-	result := map[string]any{"token": secret, "ca_file": caFile, "backup": file}
+	result := map[string]any{"token": secret, "ca_file": caFile, "backup": file, "moved": m.HasMoved(settings)}
 	var restored *joulev1.RestoreSnapshotResponse
 	err = startServer(in, m, result, func(f *output.Fields, started bool) (err error) {
 		f.Add("operator", "%s, with the token %s (shown only now). The old tokens work too", token.Name, secret)
 		if !loggedIn {
 			f.Add("log in", "joule login %s --ca-file %s", m.URL(), caFile)
 		}
+		addRestoreWarnings(f, m, settings)
 		if started {
 			restored, err = restoreLedger(in, m.URL(), caFile, secret, file)
 		}
@@ -198,6 +199,26 @@ func restoreServer(in *frame.Invocation) error {
 		return nil
 	})
 	return errors.Join(err, writeRecoveryChecks(in.Deps.Err, restored.GetLostAfterUnixMs()))
+}
+
+// addRestoreWarnings says what the restored server lacks of the lost region.
+func addRestoreWarnings(f *output.Fields, m *serversetup.Machine, settings *provision.Settings) {
+	if m.NoGateway != nil {
+		f.Add("NO GATEWAY", "%v. Gateways on other machines reconnect; `joule gateway invite` adds one", m.NoGateway)
+	}
+	var others []string
+	for _, g := range settings.Gateways {
+		if g.Name != m.Name {
+			others = append(others, g.Name)
+		}
+	}
+	if len(others) > 0 {
+		f.Add("other gateways", "%s: invite those again whose machines were lost", strings.Join(others, ", "))
+	}
+	if m.HasMoved(settings) {
+		f.Add("NEW ADDRESS", "hosts, gateways and users know only %s, and won't find this server. Add a server at one of those addresses, "+
+			"or have each supplier run `joule join` with a new invitation", strings.Join(settings.Servers, ", "))
+	}
 }
 
 // restoreLedger sends a backup to a server that was just started.

@@ -94,6 +94,7 @@ type AuditFinding struct {
 type Backup struct {
 	Created      string `json:"created"`
 	Server       string `json:"server"`
+	Address      string `json:"address,omitempty"`
 	Program      string `json:"program"`
 	Block        uint64 `json:"block"`
 	Digest       string `json:"digest"`
@@ -113,6 +114,7 @@ type Backup struct {
 type BackupSource struct {
 	Place                            string
 	AccessKey, SecretKeyFile, Region string // of a bucket
+	RecoveryKey                      string // of the region whose backups count; "": any
 }
 
 // Recovery is what a recovery from the loss of a majority did.

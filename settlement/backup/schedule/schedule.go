@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -26,14 +24,21 @@ type Store interface {
 	Delete(ctx context.Context, name string) error
 }
 
-// Schedule is one server's backups. Servers may share a Store: each touches only the files with its name.
+// Schedule is one server's backups. Servers and regions may share a Store: each server counts and deletes
+// only the files with its name that are of its own history.
 type Schedule struct {
 	Server string
+	Tag    string // eight hex digits that tell it from other servers of its name; "": none
 	Every  time.Duration
 	Keep   int // how many, at least 1
 	Store  Store
 	Write  func(context.Context, io.Writer) error // one backup
 	Log    *slog.Logger
+
+	// InHistory reports whether the server's journal has a block with this digest. nil: it has any.
+	InHistory func(block uint64, digest string) (bool, error)
+	// Outdated reports whether a backup lacks something that can't wait for the next one. It may be nil.
+	Outdated func(made time.Time, m *backup.Meta) bool
 
 	mu   sync.Mutex
 	last time.Time
@@ -47,7 +52,9 @@ const (
 	attemptMax = 12 * time.Hour
 	// stuckAfter without progress, the status shows a failure. A hung mount can't be interrupted.
 	stuckAfter = 5 * time.Minute
-	nameLayout = "20060102T150405Z.backup"
+	// outdatedEvery is how often Outdated is asked.
+	outdatedEvery = 5 * time.Second
+	nameLayout    = "20060102T150405Z.backup"
 )
 
 // Status returns how the backups are doing; nil for a nil Schedule.
@@ -83,16 +90,16 @@ func (s *Schedule) record(verified time.Time, err error) {
 // so restarts neither postpone backups nor crowd the older ones out.
 func (s *Schedule) Run(ctx context.Context) {
 	s.noteProgress()
-	last := s.newestVerified(ctx)
-	s.record(last, nil)
-	for next := last.Add(s.Every); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Until(next)):
-		}
+	made, meta := s.newestVerified(ctx)
+	s.record(made, nil)
+	next := made.Add(s.Every)
+	if meta != nil && !isWhole(meta) {
+		next = time.Now()
+	}
+	for s.await(ctx, next, made, meta) {
 		s.noteProgress()
-		made, err := s.backUp(ctx)
+		var err error
+		made, meta, err = s.backUp(ctx)
 		if ctx.Err() != nil {
 			return
 		}
@@ -107,96 +114,93 @@ func (s *Schedule) Run(ctx context.Context) {
 	}
 }
 
-// newestVerified returns the time of the newest backup, or zero unless it is good. The server may
-// have stopped between writing and verifying it.
-func (s *Schedule) newestVerified(ctx context.Context) time.Time {
-	ctx, cancel := context.WithTimeout(ctx, attemptMax)
-	defer cancel()
-	if times, _ := s.stored(ctx); len(times) > 0 { // the first backup reports a broken store
-		if _, err := s.read(ctx, times[0], backup.Verify); err == nil {
-			return times[0]
+func isWhole(m *backup.Meta) bool { return m.NomadError == "" && m.SettingsError == "" }
+
+// await returns at the time of the next backup, or once the last one, which may be nil, is outdated. It
+// returns false if ctx has ended.
+func (s *Schedule) await(ctx context.Context, next, made time.Time, last *backup.Meta) bool {
+	due := time.NewTimer(time.Until(next))
+	defer due.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-due.C:
+			return true
+		case <-time.After(outdatedEvery):
+		}
+		if last != nil && s.Outdated != nil && s.Outdated(made, last) {
+			return true
 		}
 	}
-	return time.Time{}
 }
 
-// backUp writes and verifies one backup, then prunes. made is zero unless the backup is good.
-func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ error) {
+// newestVerified returns the server's newest backup, or nothing unless it is good. The server may
+// have stopped between writing and verifying it.
+func (s *Schedule) newestVerified(ctx context.Context) (made time.Time, _ *backup.Meta) {
+	ctx, cancel := context.WithTimeout(ctx, attemptMax)
+	defer cancel()
+	own, _ := s.own(ctx) // the first backup reports a broken store
+	if len(own) == 0 {
+		return made, nil
+	}
+	meta, err := s.read(ctx, own[0].name, backup.Verify)
+	if err != nil {
+		return made, nil
+	}
+	return own[0].made, meta
+}
+
+// backUp writes and verifies one backup, then prunes. It returns no time and no Meta unless the backup is good.
+func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ *backup.Meta, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptMax)
 	defer cancel()
 	at := time.Now().Truncate(time.Second)
+	name := s.name(at)
 	r, w := io.Pipe()
 	var writing sync.WaitGroup
 	writing.Go(func() { w.CloseWithError(s.Write(ctx, w)) })
-	err := s.Store.Put(ctx, s.name(at), progressReader{r, s.noteProgress})
+	err := s.Store.Put(ctx, name, progressReader{r, s.noteProgress})
 	r.CloseWithError(err)
 	writing.Wait()
 	if err != nil {
-		return made, fmt.Errorf("write %s: %w", s.name(at), err)
+		return made, nil, fmt.Errorf("write %s: %w", name, err)
 	}
-	meta, err := s.read(ctx, at, backup.Verify)
+	meta, err := s.read(ctx, name, backup.Verify)
 	if err != nil {
-		return made, errors.Join(fmt.Errorf("verify %s: %w", s.name(at), err), s.Store.Delete(ctx, s.name(at)))
+		return made, nil, errors.Join(fmt.Errorf("verify %s: %w", name, err), s.Store.Delete(ctx, name))
 	}
-	s.Log.LogAttrs(ctx, slog.LevelInfo, "backup written and verified", slog.String("name", s.name(at)), slog.Uint64("block", meta.Block))
+	s.Log.LogAttrs(ctx, slog.LevelInfo, "backup written and verified", slog.String("name", name), slog.Uint64("block", meta.Block))
 	if meta.NomadError != "" {
-		return at, fmt.Errorf("%s has the ledger but not Nomad's state, so older backups are kept: %s", s.name(at), meta.NomadError)
+		return at, meta, fmt.Errorf("%s has the ledger but not Nomad's state, so older backups are kept: %s", name, meta.NomadError)
 	}
 	if meta.SettingsError != "" {
-		return at, fmt.Errorf("%s has the ledger but not the settings, so older backups are kept: %s", s.name(at), meta.SettingsError)
+		return at, meta, fmt.Errorf("%s has the ledger but not the settings, so older backups are kept: %s", name, meta.SettingsError)
 	}
 	if err := s.prune(ctx, meta); err != nil {
-		return at, fmt.Errorf("%s is good, but old backups can't be deleted: %w", s.name(at), err)
+		return at, meta, fmt.Errorf("%s is good, but old backups can't be deleted: %w", name, err)
 	}
-	return at, nil
+	return at, meta, nil
 }
 
-// prune deletes the backups beyond Keep. It spares those with more blocks than the newest: after
-// a disaster, an empty server of the same name must not delete what it is to be restored from.
+// prune deletes the server's backups beyond Keep. It spares those with more blocks than the newest.
 // Backups that were made while Nomad was down don't count, so they push out none with Nomad's state.
 func (s *Schedule) prune(ctx context.Context, newest *backup.Meta) error {
-	times, err := s.stored(ctx)
+	own, err := s.own(ctx)
 	kept := 0
-	for _, at := range times {
-		if kept < s.Keep && newest.NomadBytes == 0 {
-			kept++
-			continue
-		}
-		meta, readErr := s.read(ctx, at, backup.Inspect)
+	for _, f := range own {
 		switch {
-		case readErr != nil:
-			err = errors.Join(err, fmt.Errorf("%s: %w", s.name(at), readErr))
-		case kept < s.Keep && meta.NomadError == "":
+		case kept < s.Keep && (newest.NomadBytes == 0 || f.NomadError == ""):
 			kept++
-		case kept >= s.Keep && meta.Block <= newest.Block:
-			err = errors.Join(err, s.Store.Delete(ctx, s.name(at)))
+		case kept >= s.Keep && f.Block <= newest.Block:
+			err = errors.Join(err, s.Store.Delete(ctx, f.name))
 		}
 	}
 	return err
 }
 
-func (s *Schedule) prefix() string { return "joule-" + s.Server + "-" }
-
-func (s *Schedule) name(at time.Time) string { return s.prefix() + at.UTC().Format(nameLayout) }
-
-// stored returns the times of this server's backups, newest first. It leaves out those from the
-// future, which a wrong clock has named.
-func (s *Schedule) stored(ctx context.Context) (times []time.Time, _ error) {
-	names, err := s.Store.List(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range names {
-		if at, err := time.Parse(nameLayout, strings.TrimPrefix(name, s.prefix())); err == nil && s.name(at) == name && !at.After(time.Now()) {
-			times = append(times, at)
-		}
-	}
-	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
-	return times, nil
-}
-
-func (s *Schedule) read(ctx context.Context, at time.Time, check func(io.Reader) (*backup.Meta, error)) (*backup.Meta, error) {
-	r, err := s.Store.Open(ctx, s.name(at))
+func (s *Schedule) read(ctx context.Context, name string, check func(io.Reader) (*backup.Meta, error)) (*backup.Meta, error) {
+	r, err := s.Store.Open(ctx, name)
 	if err != nil {
 		return nil, err
 	}

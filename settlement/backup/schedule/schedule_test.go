@@ -20,16 +20,21 @@ import (
 
 // writeBackup writes the backup of a ledger with a history of n blocks.
 func writeBackup(w io.Writer, n uint64) error {
-	l := ledger.New()
+	return writeHistory(w, strings.Repeat("a", int(n)), backup.Meta{})
+}
+
+// writeHistory writes a backup with a block for each letter. Histories part where their letters do.
+func writeHistory(w io.Writer, history string, meta backup.Meta) error {
+	l, n := ledger.New(), uint64(len(history))
 	var blocks [][]byte
 	var digest ledger.Digest
 	for i := range n {
-		env := ledger.Envelope{Key: fmt.Sprint(i), Command: &ledger.CreateSupplier{Name: fmt.Sprint("s", i)}}
+		env := ledger.Envelope{Key: fmt.Sprint(history[i], "-", i), Command: &ledger.CreateSupplier{Name: fmt.Sprint("s", i)}}
 		b := wire.Block{Seq: i + 1, Index: i + 1, Time: 1, Envelopes: []ledger.Envelope{env}, Results: []ledger.Result{l.Apply(1, &env)}, Entries: l.TakeEntries()}
 		blocks = append(blocks, wire.AppendBlock(nil, digest, &b))
 		digest = b.Digest
 	}
-	return backup.Write(w, backup.Meta{}, backup.Source{State: l.State(), Extra: append(binary.LittleEndian.AppendUint64(nil, n), digest[:]...), Block: n, Digest: digest,
+	return backup.Write(w, meta, backup.Source{State: l.State(), Extra: append(binary.LittleEndian.AppendUint64(nil, n), digest[:]...), Block: n, Digest: digest,
 		Blocks: func(yield func([]byte, error) bool) {
 			slices.Values(blocks)(func(b []byte) bool { return yield(b, nil) })
 		}})

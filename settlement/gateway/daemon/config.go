@@ -53,6 +53,8 @@ type Config struct {
 	Certificates []CertificateConfig `hcl:"certificate,block"`
 	ACME         *ACMEConfig         `hcl:"acme,block"`
 	Limits       *LimitsConfig       `hcl:"limits,block"`
+
+	path string // of the file; "": it wasn't loaded from one
 }
 
 // CertificateConfig is a certificate with its key. Both are read again when they change.
@@ -77,7 +79,7 @@ type LimitsConfig struct {
 
 // Load reads a file and validates it.
 func Load(path string) (Config, error) {
-	cfg := Config{LogLevel: "info", LogFormat: "text"}
+	cfg := Config{LogLevel: "info", LogFormat: "text", path: path}
 	cfg.Name, _ = os.Hostname()
 	text, err := textfile.ReadConfig(path, textfile.ConfigMax)
 	if err == nil {

@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -128,7 +129,10 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if addr, err := netip.ParseAddrPort(cmp.Or(at.HTTPS, at.HTTP)); err == nil && len(proxies) == 0 { // behind a proxy, users see other ports
 		hello.PlainHttp, hello.Port, hello.Acme = at.HTTPS == "", uint32(addr.Port()), cfg.ACME != nil
 	}
-	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, servers, gateway.Follower{Table: table, Log: log, Hello: hello}) // slots move while it stops, too
+	userPorts := slices.DeleteFunc([]string{at.HTTPS, at.HTTP}, func(addr string) bool { return addr == "" })
+	report, stopReports := startReports(ctx, &cfg, &gateway.Prober{Table: table, Ports: userPorts}, log)
+	defer stopReports()
+	stop, err := followServers(context.WithoutCancel(ctx), &cfg, token.Get, servers, gateway.Follower{Table: table, Log: log, Hello: hello, Report: report}) // slots move while it stops, too
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (s *serverClients) follow(ctx context.Context, f gateway.Follower) {
 
 // followServers runs a copy of like for each configured server and each that they name.
 func followServers(ctx context.Context, cfg *Config, token func() string, clients *serverClients, like gateway.Follower) (stop func(), _ error) {
-	like.Roster = client.NewRoster(cfg.Servers, nil)
+	like.Roster = client.NewRoster(cfg.Servers, cfg.rememberedServers(like.Log))
 	follower := func(url string) (f gateway.Follower, err error) {
 		f = like
 		f.Server = url
@@ -77,6 +77,9 @@ func followServers(ctx context.Context, cfg *Config, token func() string, client
 	wg.Go(func() {
 		like.Roster.Run(ctx, followLearned, func(s client.Servers) {
 			like.Log.LogAttrs(ctx, slog.LevelInfo, "the cluster's servers have changed", slog.Any("beside_the_configured", slices.Sorted(maps.Values(s))))
+			if err := cfg.rememberServers(s); err != nil {
+				like.Log.WarnContext(ctx, "the servers can't be remembered for the next start", "error", err)
+			}
 		})
 	})
 	return stop, nil
