@@ -102,7 +102,7 @@ var table = map[string]rule{
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/gateway":         {ours: append([]string{"internal/pending", "settlement/client", "settlement/internal/attest", "settlement/tunnel"}, apis...), theirs: []string{"github.com/miekg/dns", "golang.org/x/net/http/httpguts", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"settlement/gateway/daemon": {ours: append([]string{"keepalive", "settlement/access", "settlement/client", "settlement/gateway", "settlement/provision", "settlement/reload", "settlement/textfile", "settlement/tlsca", "settlement/tunnel"}, apis...),
-		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme", "golang.org/x/time/rate"}},
+		theirs: []string{"google.golang.org/protobuf", "github.com/hashicorp/hcl/v2", "github.com/prometheus/client_golang", "golang.org/x/crypto/acme", "golang.org/x/time/rate"}},
 	"settlement/leader/capacity":  {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/services", "settlement/witness"}},
 	"settlement/leader/rollout":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
 	"settlement/witness":          {ours: []string{"settlement/ledger"}},
