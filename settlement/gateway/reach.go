@@ -84,7 +84,10 @@ func (p *Prober) tryAll(ctx context.Context, hosts map[string]*joulev1.ServiceSl
 
 // reachPort sends a request that net/http answers itself, on a port with TLS too.
 func reachPort(ctx context.Context, addr string) error {
-	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr) // an unspecified address means this machine
+	if host, port, _ := net.SplitHostPort(addr); net.ParseIP(host).IsUnspecified() {
+		addr = net.JoinHostPort("127.0.0.1", port) // [::] takes IPv4 too, by which most users come
+	}
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 	if err != nil {
 		return err
 	}

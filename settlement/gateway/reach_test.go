@@ -57,3 +57,14 @@ func TestProbeFindsEachBrokenLink(t *testing.T) {
 	next("after the repair", "0 of 1, 0 cut off")
 	next("without a port for users", "0 of 1, 0 cut offdial tcp")
 }
+
+// A firewall has separate rules for IPv4 and IPv6.
+func TestAWildcardPortIsProbedOverIPv4(t *testing.T) {
+	f := start(t, DefaultLimits())
+	_, port, _ := net.SplitHostPort(f.users.Listener.Addr().String())
+	testkit.NoError(t, reachPort(t.Context(), "[::]:"+port))
+	f.users.Close()
+	if err := reachPort(t.Context(), "[::]:"+port); !strings.Contains(fmt.Sprint(err), "127.0.0.1:"+port) {
+		t.Errorf("got %v", err)
+	}
+}
