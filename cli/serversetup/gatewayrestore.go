@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -37,7 +38,7 @@ func (m *Machine) restoreGateway(ctx context.Context, r Restoration, server prov
 	return errors.New("the backup has no gateway's settings")
 }
 
-// writeSavedGateway takes the settings of the gateway with this server's name, or else of the oldest.
+// writeSavedGateway takes the settings of the gateway with this server's name, or else of the first that reported.
 func (m *Machine) writeSavedGateway(ctx context.Context, r Restoration, tokenName, caFile, tokensFile string) error {
 	saved := r.Settings.Gateways[0]
 	if i := slices.IndexFunc(r.Settings.Gateways, func(g provision.Gateway) bool { return g.Name == m.Name }); i >= 0 {
@@ -49,7 +50,11 @@ func (m *Machine) writeSavedGateway(ctx context.Context, r Restoration, tokenNam
 		if err != nil {
 			return err
 		}
-		place.Address, _, _ = net.SplitHostPort(config.Get("advertise")) // it may be a public one; the check reports a fault
+		host, _, _ := net.SplitHostPort(config.Get("advertise")) // the check reports a fault
+		isServer := func(server string) bool { return strings.Contains(server, "//"+net.JoinHostPort(host, "")) }
+		if !slices.ContainsFunc(r.Settings.Servers, isServer) { // a public address stays
+			place.Address = host
+		}
 		place.Gateway.Coordinates = saved.Coordinates
 	}
 	secret, token, err := access.New(tokenName, access.Gateway, "")
@@ -76,6 +81,6 @@ func (m *Machine) writeSavedGateway(ctx context.Context, r Restoration, tokenNam
 			return err
 		}
 	}
-	m.RunsGateway = true
+	m.RunsGateway, m.GatewaySource = true, saved.Name
 	return access.Append(tokensFile, token)
 }

@@ -48,6 +48,8 @@ type Machine struct {
 	NoNomad error
 	// NoGateway is why Restore set no gateway up.
 	NoGateway error
+	// GatewaySource is the gateway whose settings Restore has used, if any.
+	GatewaySource string
 
 	namesNomad bool     // server.hcl described a Nomad before the setup
 	made       []string // what a failed setup removes, beside filesDir

@@ -157,8 +157,8 @@ func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, sc *ser
 	s.Run(ctx)
 }
 
-// recoveredAt returns when the ledger was last restored or recovered; zero: never. Only a later backup
-// shows the next restore which history the operator has chosen.
+// recoveredAt returns when the ledger was last restored or recovered; zero: never. A later backup
+// makes the next restore notice that there are two histories.
 func recoveredAt(n *node.Node) (at time.Time) {
 	_ = n.ReadHere(func(l *ledger.Ledger) { // fails only while the node starts or stops
 		if last, recovered := l.LastRecovery(); recovered {

@@ -56,7 +56,7 @@ func TestUpgradeGuide(t *testing.T) {
 	r.awaitAnswer("fresh")
 	first.await("joule status", `^Healthy`)
 	first.run("joule operator snapshot verify before.backup", "")
-	first.await("joule operator snapshot verify /var/lib/joule-server.backups/joule-s1-*.backup", `settings +\d+ bytes`)
+	first.await("joule operator snapshot verify $(ls -t /var/lib/joule-server.backups/joule-s1-*.backup | head -1)", `settings +\d+ bytes`)
 	last := servers[2]
 	last.run("joule operator certs renew --days 1 --file /etc/joule/server/cert.pem --ca /etc/joule/server/joule-ca.pem --ca-key joule-ca-key.pem", "valid until")
 	last.await("journalctl -u joule-server -o cat", "renewed a certificate")

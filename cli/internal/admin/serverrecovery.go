@@ -206,6 +206,9 @@ func addRestoreWarnings(f *output.Fields, m *serversetup.Machine, settings *prov
 	if m.NoGateway != nil {
 		f.Add("NO GATEWAY", "%v. Gateways on other machines reconnect; `joule gateway invite` adds one", m.NoGateway)
 	}
+	if m.GatewaySource != "" && m.GatewaySource != m.Name {
+		f.Add("gateway's settings", "those that gateway %s has reported: check %s", m.GatewaySource, m.GatewayConfigPath())
+	}
 	var others []string
 	for _, g := range settings.Gateways {
 		if g.Name != m.Name {

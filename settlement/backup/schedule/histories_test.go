@@ -133,3 +133,40 @@ func TestARestoreChoosesNoHistory(t *testing.T) {
 		}
 	}
 }
+
+func TestExtraBackupsPushOutNoOlderOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, release := serverS1(t, t.TempDir(), "", "us"), "0.5"
+		s.Keep = 2
+		s.Write = func(_ context.Context, w io.Writer) error {
+			return writeHistory(w, "us", backup.Meta{Program: release})
+		}
+		runFor(t, 70*time.Minute, s)
+		release = "0.6"
+		s.Outdated = func(time.Time, *backup.Meta) bool { return true }
+		if got := runFor(t, 62*time.Second, s); got != "000000 010000 011100" {
+			t.Errorf("after an upgrade and a minute of changes: got %s", got)
+		}
+	})
+}
+
+func TestADrillDeletesNoRecentBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		runFor(t, 10*time.Minute, serverS1(t, dir, "aaaaaaaa", "us"))
+		drill := serverS1(t, dir, "dddddddd", "us, restored")
+		drill.Outdated = func(time.Time, *backup.Meta) bool { return true }
+		if got := runFor(t, 62*time.Second, drill); got != "aaaaaaaa-000000 dddddddd-001100" {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+func TestABackupFromTheFutureIsNoOtherHistory(t *testing.T) {
+	store := Dir{Path: t.TempDir()}
+	testkit.NoError(t, store.Put(t.Context(), "joule-0.backup", backupOf(t, "a", backup.Meta{Server: "s1", Created: "2999-01-01T00:00:00Z"})))
+	testkit.NoError(t, store.Put(t.Context(), "joule-1.backup", backupOf(t, "ab", backup.Meta{Server: "s1", Created: "2000-01-01T00:00:00Z"})))
+	if name, err := Newest(t.Context(), store); name != "joule-1.backup" {
+		t.Errorf("got %q, %v", name, err)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -114,8 +115,10 @@ func (c chooser) split(ctx context.Context, newest stored, others []stored) (old
 	if err != nil {
 		return nil, nil, err
 	}
+	now := time.Now().UTC().Format(time.RFC3339)
 	for _, f := range others {
-		wentBack := f.Server == newest.Server && f.Created > newest.Created && f.Block < newest.Block
+		isLater := f.Created > newest.Created && f.Created <= now // a wrong clock may have dated it in the future
+		wentBack := f.Server == newest.Server && isLater && f.Block < newest.Block
 		// An empty ledger is no history: a server that was started after the disaster may have backed it up.
 		if f.Block > 0 && (digests[f.Block] != f.Digest || wentBack) {
 			rivals = append(rivals, f)

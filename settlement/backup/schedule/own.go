@@ -13,8 +13,9 @@ import (
 
 // stored is a backup in a Store.
 type stored struct {
-	name string
-	made time.Time
+	name   string
+	made   time.Time
+	tagged bool // its name has this server's tag
 	*backup.Meta
 }
 
@@ -49,7 +50,7 @@ func (s *Schedule) own(ctx context.Context) (own []stored, faults error) {
 			faults = errors.Join(faults, fmt.Errorf("%s: %w", name, err))
 		}
 		if meta != nil {
-			own = append(own, stored{name, made, meta})
+			own = append(own, stored{name, made, tagged, meta})
 		}
 	}
 	slices.SortFunc(own, func(a, b stored) int { return b.made.Compare(a.made) })

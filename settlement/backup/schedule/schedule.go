@@ -183,20 +183,31 @@ func (s *Schedule) backUp(ctx context.Context) (made time.Time, _ *backup.Meta, 
 	return at, meta, nil
 }
 
-// prune deletes the server's backups beyond Keep. It spares those with more blocks than the newest.
-// Backups that were made while Nomad was down don't count, so they push out none with Nomad's state.
+// prune keeps the newest backup of each of the last Keep intervals, so extra backups push out no older ones. Within
+// those intervals it also keeps the last backup of each release. Backups that were made while Nomad was down don't
+// count, so they push out none with Nomad's state.
 func (s *Schedule) prune(ctx context.Context, newest *backup.Meta) error {
 	own, err := s.own(ctx)
-	kept := 0
+	intervals, releases := map[int64]bool{}, map[string]bool{}
 	for _, f := range own {
+		interval := f.made.Truncate(s.Every).Unix()
+		isInReach := intervals[interval] || len(intervals) < s.Keep
 		switch {
-		case kept < s.Keep && (newest.NomadBytes == 0 || f.NomadError == ""):
-			kept++
-		case kept >= s.Keep && f.Block <= newest.Block:
+		case len(intervals) < s.Keep && newest.NomadBytes > 0 && f.NomadError != "":
+		case isInReach && (!intervals[interval] || !releases[f.Program]):
+			intervals[interval], releases[f.Program] = true, true
+		case s.mayDelete(f, newest):
 			err = errors.Join(err, s.Store.Delete(ctx, f.name))
 		}
 	}
 	return err
+}
+
+// mayDelete spares a backup with more blocks than the newest. It also spares a recent one with another tag: that
+// server may still run, and this one be a drill.
+func (s *Schedule) mayDelete(f stored, newest *backup.Meta) bool {
+	isRecent := time.Since(f.made) < time.Duration(s.Keep)*s.Every
+	return f.Block <= newest.Block && (f.tagged || !isRecent)
 }
 
 func (s *Schedule) read(ctx context.Context, name string, check func(io.Reader) (*backup.Meta, error)) (*backup.Meta, error) {
