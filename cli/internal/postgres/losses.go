@@ -51,8 +51,7 @@ func (d *Database) warnOfSlots(ctx context.Context) {
 func (d *Database) checkNewPrimary(ctx context.Context) error {
 	if d.Confirmed {
 		d.warnOfSlots(ctx)
-	}
-	if err := d.confirmSlots(ctx); err != nil {
+	} else if err := d.confirmSlots(ctx); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookLimit)

@@ -100,13 +100,21 @@ func importDump(ctx context.Context) error {
 		return err
 	})
 	if answers.reason() != committed {
-		return cmp.Or(err, errors.New("the script has quit before its end"))
+		return errors.Join(cmp.Or(err, errors.New("the script has quit before its end")), demoteApp(context.WithoutCancel(ctx)))
 	}
 	for _, match := range leftOut.FindAllSubmatch(warnings.tail, -1) {
 		_, _ = fmt.Fprintf(os.Stdout, "%s\n", match[1]) // the import has succeeded all the same
 	}
 	_ = execute(client(ctx, runDir, "vacuumdb", "--quiet", "--analyze-only")) // autovacuum would do it later
 	return nil
+}
+
+// demoteApp follows a failed import, whose script may have committed while the role app was a superuser.
+func demoteApp(ctx context.Context) error {
+	const demote = "do $$ begin if (select rolsuper from pg_roles where rolname = 'app') then alter role app nosuperuser; end if; end $$"
+	psql := client(ctx, runDir, "psql", "-Xq", "-c", demote)
+	psql.Env = append(psql.Env, "PGOPTIONS="+writableOption)
+	return execute(psql)
 }
 
 var leftOut = regexp.MustCompile(`WARNING: +(` + leftOutMark + `.*)`)

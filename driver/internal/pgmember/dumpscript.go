@@ -13,9 +13,10 @@ var errCutOff = errors.New("the dump is cut off before its end")
 
 // The beginnings of statements that are treated differently. pg_dump writes each on a line of its own.
 var (
-	// Owners and privileges name roles of the dump's server. The import has its own transaction.
+	// Owners and privileges name roles of the dump's server. The import has its own transaction. END stays,
+	// since it also ends a function's body.
 	omitted = regexp.MustCompile(`(?i)^((ALTER .* OWNER TO|GRANT|REVOKE|ALTER DEFAULT PRIVILEGES|SET SESSION AUTHORIZATION|` +
-		`SET transaction_timeout|DROP SCHEMA( IF EXISTS)? "?public"?|CREATE SCHEMA "?public"?)( [^;]*)?|BEGIN|START TRANSACTION|COMMIT);$`)
+		`SET transaction_timeout|DROP SCHEMA( IF EXISTS)? "?public"?|CREATE SCHEMA "?public"?)( [^;]*)?|START TRANSACTION|(BEGIN|COMMIT)( WORK| TRANSACTION)?);( *--.*)?$`)
 	// These objects must belong to a superuser, and COPY also fills extensions' tables.
 	privileged = regexp.MustCompile(`(?i)^((CREATE|DROP|COMMENT ON) (EXTENSION|EVENT TRIGGER|FOREIGN DATA WRAPPER|SUBSCRIPTION|` +
 		`PUBLICATION .* FOR ALL TABLES)|COPY)\b`)

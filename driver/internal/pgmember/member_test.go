@@ -127,6 +127,7 @@ func dumpsAreImported(t *testing.T) {
 		{"Heroku", herokuDump, "^left out: the event trigger validate_extension\n$", "0"},
 		{"Supabase", supabaseDump, `(?s)^left out: CREATE EXTENSION IF NOT EXISTS "pg_graphql".*supabase_realtime.*pgrst_ddl_watch`, "0"},
 		{"an export", string(testkit.Must(io.ReadAll(exported))), "^$", "1"},
+		{"a script that commits and then fails", "create table items (n int);\nEND;\nselect 1/0;\n", "division by zero", ""},
 		{"secrets that would be lost", strings.Replace(supabaseDump, "stdin;\n", "stdin;\n1\tkey\n", 1), `line 14: relation "vault.secrets" does not exist`, ""},
 	} {
 		recreate()
