@@ -170,3 +170,15 @@ func TestABackupFromTheFutureIsNoOtherHistory(t *testing.T) {
 		t.Errorf("got %q, %v", name, err)
 	}
 }
+
+func TestALostArchiveHidesNoBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, made := t.TempDir(), time.Now()
+		runFor(t, 10*time.Minute, serverS1(t, dir, "aaaaaaaa", "us"))
+		s := serverS1(t, dir, "aaaaaaaa", "us")
+		s.InHistory = func(uint64, string) (bool, error) { return false, io.ErrUnexpectedEOF }
+		if got := runFor(t, time.Minute, s); got != "aaaaaaaa-000000" || !s.Status().Last.Equal(made) {
+			t.Errorf("got %s, and the last backup at %s", got, s.Status().Last)
+		}
+	})
+}

@@ -16,6 +16,7 @@ type stored struct {
 	name   string
 	made   time.Time
 	tagged bool // its name has this server's tag
+	unsure bool // it has that tag, but the journal's block can't be read to compare
 	*backup.Meta
 }
 
@@ -50,7 +51,7 @@ func (s *Schedule) own(ctx context.Context) (own []stored, faults error) {
 			faults = errors.Join(faults, fmt.Errorf("%s: %w", name, err))
 		}
 		if meta != nil {
-			own = append(own, stored{name, made, tagged, meta})
+			own = append(own, stored{name: name, made: made, tagged: tagged, unsure: err != nil, Meta: meta})
 		}
 	}
 	slices.SortFunc(own, func(a, b stored) int { return b.made.Compare(a.made) })
@@ -58,7 +59,8 @@ func (s *Schedule) own(ctx context.Context) (own []stored, faults error) {
 }
 
 // readIfOwn returns nil for a backup of another region, or of a history that a restore has abandoned.
-// All empty ledgers are alike, so such a backup is the server's only if it has the server's tag.
+// All empty ledgers are alike, so such a backup is the server's only if it has the server's tag. So is one
+// whose block can't be read, as when the archive is lost; it comes with the error.
 func (s *Schedule) readIfOwn(ctx context.Context, name string, tagged bool) (*backup.Meta, error) {
 	meta, err := s.read(ctx, name, backup.Inspect)
 	if err != nil {
@@ -67,6 +69,9 @@ func (s *Schedule) readIfOwn(ctx context.Context, name string, tagged bool) (*ba
 	isOwn := tagged
 	if meta.Block > 0 && s.InHistory != nil {
 		isOwn, err = s.InHistory(meta.Block, meta.Digest)
+	}
+	if err != nil {
+		isOwn = tagged
 	}
 	if !isOwn {
 		return nil, err

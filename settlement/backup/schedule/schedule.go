@@ -207,7 +207,7 @@ func (s *Schedule) prune(ctx context.Context, newest *backup.Meta) error {
 // server may still run, and this one be a drill.
 func (s *Schedule) mayDelete(f stored, newest *backup.Meta) bool {
 	isRecent := time.Since(f.made) < time.Duration(s.Keep)*s.Every
-	return f.Block <= newest.Block && (f.tagged || !isRecent)
+	return !f.unsure && f.Block <= newest.Block && (f.tagged || !isRecent)
 }
 
 func (s *Schedule) read(ctx context.Context, name string, check func(io.Reader) (*backup.Meta, error)) (*backup.Meta, error) {
