@@ -20,8 +20,10 @@ func (s *Server) submit(ctx context.Context, key string, cmd ledger.Command) (le
 		return ledger.Result{}, err
 	}
 	if !s.node.AllTakeOrders() {
-		// Catch up, since the leader may know more. If that fails, the command below reports why.
-		_ = s.node.Read(ctx, func(*ledger.Ledger) error { return nil })
+		// This server may have just started. If it sent a retry without its giver, the ledger wouldn't find its key.
+		if err := s.node.Read(node.WithConsistency(ctx, node.Consistent), func(*ledger.Ledger) error { return nil }); err != nil {
+			return ledger.Result{}, err
+		}
 	}
 	if !s.node.AllTakeOrders() {
 		if cmd.Kind() > ledger.KindOrder {
