@@ -196,7 +196,7 @@ var rules = byPath(map[string]map[string]rule{
 		"GetHostReceipts": signedByHost,
 	},
 	joulev1connect.GatewayServiceName: {
-		"Follow":       changes(anyGateway),
+		"Follow":       changes(operators, anyGateway), // released configurations give a gateway an operator's token
 		"GetAcmeEntry": changes(anyGateway),
 		"PutAcmeEntry": changes(anyGateway),
 	},

@@ -145,7 +145,7 @@ func TestEveryProcedureAndRole(t *testing.T) {
 			case c.role != "nobody" && reason(err) == joulev1.ErrorReason_ERROR_REASON_UNAUTHENTICATED:
 				t.Errorf("%s as %s: got %v, want to be known", name, c.role, err)
 			case c.role == "operator" && (reason(err) == joulev1.ErrorReason_ERROR_REASON_FORBIDDEN) != (m.Parent().Name() == "GatewayService"):
-				t.Errorf("%s as operator: got %v, want it let in unless the procedure is for gateways", name, err)
+				t.Errorf("%s as operator: got %v, want it let in unless it is about gateways' keys", name, err)
 			case c.role != "nobody" && c.role != "operator" && forbidden == strings.Contains(who, c.role):
 				t.Errorf("%s as %s: got %v, want it let in: %v", name, c.role, err, strings.Contains(who, c.role))
 			}

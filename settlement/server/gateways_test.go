@@ -234,7 +234,6 @@ func TestBadGateways(t *testing.T) {
 	}{
 		"no token":       {"", good, "a token is needed"},
 		"a customer":     {tokens["c1"], good, "not for customers"},
-		"an operator":    {tokens["alice"], good, "not for operators"},
 		"a supplier":     {tokens["s1"], good, "not for suppliers"},
 		"no hello":       {tokens["g1"], nil, "want hello first"},
 		"no address":     {tokens["g1"], &joulev1.GatewayHello{Gateway: &joulev1.Gateway{Name: "g", Address: "x", PublicKey: good.Gateway.PublicKey}}, "host:port"},
