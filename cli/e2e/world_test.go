@@ -309,7 +309,7 @@ func TestWorld(t *testing.T) {
 	published := w.awaitMeasurements()
 	show(w.soonSees(`us-1 [^\n]*DE, refuted: it answered gateway america`, "host", "locations"))
 	w.operator.soonSees("us-1 isn't in DE as declared", "status")
-	show(w.operator.types(0, `america +connected.* 4\n.*europe +connected`, "gateway", "list"))
+	show(w.operator.types(0, `america +connected.* 4  [^\n]+\n.*europe +connected`, "gateway", "list"))
 	show(w.soonSees(`near each gateway.*europe +30 ms +2 `, "market"))
 
 	create := []string{"db", "create", "pg", "--image", "host", "--copies", "2", "--cpu", "100", "--disk", "1000"}
