@@ -217,7 +217,13 @@ func keepsSecrets(c *customer) {
 		"deploy", strings.Replace(c.image, "busybox", "private", 1), "--name", "safe", "--auth-secret", "login", "--domain", "Shop.example.com")
 	c.serves("safe", "barley")
 	c.types(2, "no supplier is left", "deploy", "--name", "safe", "--only-suppliers", "home-lab")
-	c.types(0, "home-lab", "run", "--memory", "32", "--not-suppliers", "west-dc", c.image, "true")
+	for avoided, other := range map[string]string{"west-dc": "home-lab", "home-lab": "west-dc"} {
+		c.types(0, "", "run", "--detach", "--name", "not-"+avoided, "--memory", "32", "--not-suppliers", avoided, c.image, "sh", "-c", "echo placed")
+		c.soonSees("placed", "logs", "not-"+avoided)
+		if got := c.f.hostOfRun(c.T, "not-"+avoided).Supplier; got != other {
+			c.Errorf("a run with --not-suppliers %s went to %s", avoided, got)
+		}
+	}
 
 	c.deploy("mirror", "--max", "1", "--reach", "safe.safe.internal", "--command", `sh -c 'cd /tmp; busybox wget -q http://safe.safe.internal/index.html; exec httpd -f -p 8080'`)
 	c.serves("mirror", "barley")
