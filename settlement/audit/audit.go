@@ -120,6 +120,7 @@ func (a *auditor) block(f journal.Frame) {
 	}
 	a.books.endBlock()
 	a.checkCover(b.Seq)
+	a.checkRepricing(b.Seq)
 	a.signatures(b)
 	a.orders(b)
 	a.invoices(b.Seq)

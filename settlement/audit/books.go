@@ -182,6 +182,9 @@ func (b *books) transfer(e *ledger.Entry, announced bool) {
 	}
 	b.checkOwnFunds(e, from)
 	b.countForInvoice(t, from, to)
+	if t.Reason == ledger.ReasonCorrect || t.Reason == ledger.ReasonFine {
+		addUpToMax(b.dollars.mayReturn, from.Name, t.Amount)
+	}
 	if !announced {
 		b.route(e, from, to)
 	}
@@ -245,6 +248,11 @@ func (b *books) route(e *ledger.Entry, from, to *account) {
 		return
 	case ledger.ReasonCreditLine:
 		if !isCreditRoute(t, from, to) {
+			wrong()
+		}
+		return
+	case ledger.ReasonSell, ledger.ReasonSellReturn:
+		if !b.reprice(t, from.Name, to.Name) {
 			wrong()
 		}
 		return

@@ -49,30 +49,81 @@ func (w *world) dollarPayouts() *world {
 	return w
 }
 
-// revisedClaims goes on with a correction that takes a supplier's last JOULE, but not its last USD. One
-// payout of that USD fails, one is paid, and one stays open.
+// revisedClaims goes on with two leases at other exchange rates, and three more sales: one fails, one is paid, and
+// one stays open. A correction then has those give JOULE back, and another has them take more.
 func (w *world) revisedClaims() *world {
 	w.do(ledger.RevisionClaims.Command()).must(10)
 	w.agree(&ledger.ResumeSupplier{Supplier: "seller"})
 	w.agree(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{UnbondMs: w.l.Policy().Stake.UnbondMs}})
-	rate, _ := w.l.Rate()
-	w.agree(&ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule * 95 / 100})
-	w.do(openLease("sell-1", "checker", "cheap")).must(10)
-	w.use("sell-1", true, 900, 700, w.l.LeaseCount()).must(1000)
-	entry := w.l.EntryCount()
-	sell := func(amount int64) {
-		w.agree(&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "seller", Currency: ledger.USD, Amount: amount, To: "iban"})
-	}
 	seller, _ := w.l.Supplier("seller")
-	sell(int64(w.l.DollarClaim(seller.ID).Dollars) * 6 / 10)
-	rest := ledger.CorrectionLeg{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: int64(w.l.DollarClaim(seller.ID).Amount)}
-	w.agree(&ledger.Correct{Lease: w.l.LeaseCount(), Entry: entry, Operator: "ann", Why: "idle", Legs: []ledger.CorrectionLeg{rest}})
+	var corrections []ledger.Command
+	for _, percent := range []ledger.NUSD{95, 109} {
+		rate, _ := w.l.Rate()
+		w.agree(&ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule * percent / 100})
+		before := w.l.DollarClaim(seller.ID).Amount
+		w.do(openLease("sell-1", "checker", fmt.Sprint("at-", percent))).must(10)
+		w.use("sell-1", true, 900, 700, w.l.LeaseCount()).must(1000)
+		earned := w.l.DollarClaim(seller.ID).Amount - before
+		half := ledger.CorrectionLeg{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: int64(earned / 2)}
+		corrections = append(corrections, &ledger.Correct{Lease: w.l.LeaseCount(), Entry: w.l.EntryCount(), Operator: "ann", Why: "idle", Legs: []ledger.CorrectionLeg{half}})
+	}
 	for range 3 {
-		sell(1000)
+		w.agree(&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "seller", Currency: ledger.USD, Amount: 200_000, To: "iban"})
 	}
 	w.agree(&ledger.FailWithdrawal{Withdrawal: w.l.WithdrawalCount() - 2, Why: "closed"})
-	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.l.WithdrawalCount() - 1, Ref: "last dollars"})
+	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.l.WithdrawalCount() - 1, Ref: "more dollars"})
+	for _, correction := range corrections {
+		w.agree(correction)
+	}
 	return w
+}
+
+// repricings returns the transfers by which paid sales were repriced, for one reason.
+func (w *world) repricings(reason ledger.Reason) (transfers []*ledger.Transfer) {
+	for _, block := range w.blocks {
+		for i := range block.Entries {
+			if transfer := &block.Entries[i].Transfer; transfer.Ref == "repriced" && transfer.Reason == reason {
+				transfers = append(transfers, transfer)
+			}
+		}
+	}
+	return transfers
+}
+
+func TestM20_TheAuditChecksRepricedSales(t *testing.T) {
+	for want, forge := range map[string]func(*world){
+		"but corrections and fines take": func(w *world) { w.repricings(ledger.ReasonSellReturn)[0].Amount += usd },
+		"a transfer for reason 27":       func(w *world) { w.repricings(ledger.ReasonSellReturn)[0].Amount += usd / 10 },
+		"a transfer for reason 26":       func(w *world) { w.repricings(ledger.ReasonSell)[0].Lease = 1 },
+	} {
+		w := fullScript()
+		forge(w)
+		r := mustRun(t, write(t, w.blocks))
+		if !strings.Contains(fmt.Sprint(r.Findings), want) {
+			t.Errorf("got findings %v, want %q", r.Findings, want)
+		}
+	}
+}
+
+func TestM20_AFineThatRepricesASalePassesTheAudit(t *testing.T) {
+	w := fullScript()
+	for _, id := range []ledger.WithdrawalID{w.l.WithdrawalCount() - 3, w.l.WithdrawalCount()} {
+		w.agree(&ledger.ConfirmWithdrawal{Withdrawal: id, Ref: fmt.Sprint("paid ", id)})
+	}
+	before := len(w.repricings(ledger.ReasonSellReturn))
+	lease := w.l.LeaseCount() - 1
+	w.do(&ledger.ReportLease{Lease: lease, Customer: "checker", Hash: ledger.Hash{7}, Why: "zeros"}).must(10)
+	fine, _ := w.l.ReportOf(lease)
+	w.agree(&ledger.ProposeFine{FineCase: fine.Case, Operator: "ann", Why: "w"})
+	approval := &ledger.ApproveFine{Fine: fine.ID, Operator: "bob"}
+	w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "bob", approval)).must(10)
+	w.agree(&ledger.VoidFine{Fine: fine.ID, Operator: "ann", Why: "w"})
+	if len(w.repricings(ledger.ReasonSellReturn)) == before {
+		t.Error("the fine has repriced no sale")
+	}
+	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
 }
 
 func TestM19_TheAuditFindsDollarsThatWereNotEarned(t *testing.T) {

@@ -3,6 +3,7 @@ package audit
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/big"
 	"slices"
 
@@ -277,6 +278,7 @@ func (b *books) fineChanged(e *ledger.Entry, c *ledger.FineChanged) {
 		}
 		give(ledger.ReasonForfeit, "treasury", f.Plan.Taken()-f.Plan.Remedy)
 	case ledger.FineVoided:
+		b.dollars.mayReturn["supplier/"+s.name] = math.MaxInt64 // the sales take back what the fine had changed
 		give(ledger.ReasonFineReturn, "supplier/"+s.name, f.Plan.FromEarnings)
 		give(ledger.ReasonFineReturn, "stake/"+s.name, f.Plan.FromStake)
 		for _, part := range f.parts {

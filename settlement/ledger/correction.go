@@ -102,6 +102,17 @@ func (s *corrected) add(leg *CorrectionLeg, le *LeaseRow) (ok bool) {
 		s.fromSupplier <= int64(le.Paid) && s.fromSupplier > -math.MaxInt64/2
 }
 
+// takenBy returns what further legs take from the supplier, or 0 if add refuses one.
+func (s *corrected) takenBy(legs []CorrectionLeg, le *LeaseRow) NJ {
+	after := *s
+	for i := range legs {
+		if !after.add(&legs[i], le) {
+			return 0
+		}
+	}
+	return NJ(after.fromSupplier - s.fromSupplier)
+}
+
 func (c *Correct) validate() (Result, bool) {
 	var ck check
 	if n := len(c.Legs); n == 0 || n > CorrectionLegsMax {
@@ -144,7 +155,12 @@ func (l *Ledger) correct(c *Correct) Result {
 	}
 	sums := l.corrected[c.Lease]
 	transfers := make([]Transfer, 0, CorrectionLegsMax)
-	left := make(map[AccountID]int64, 2*CorrectionLegsMax) // never ranged over
+	supplier, taken := l.supplierOf(le.supplier), sums.takenBy(c.Legs, le)
+	repriced := l.planRepricing(l.now, l.correctionDeduction(c.Lease, le, taken))
+	left := map[AccountID]int64{ // never ranged over
+		le.supplier:   l.balance(le.supplier) + int64(repriced.total),
+		treasuryJoule: l.balance(treasuryJoule) - int64(repriced.treasury),
+	}
 	for i := range c.Legs {
 		leg := &c.Legs[i]
 		if leg.Currency != le.PayIn && (leg.From == PartyCustomer || leg.To == PartyCustomer) {
@@ -170,17 +186,17 @@ func (l *Ledger) correct(c *Correct) Result {
 		left[t.Credit] += t.Amount
 		transfers = append(transfers, t)
 	}
-	supplier, taken := l.supplierOf(le.supplier), NJ(sums.fromSupplier-l.corrected[c.Lease].fromSupplier)
 	if res := l.checkNotFined(c.Lease, taken); res.Code != CodeOK {
 		return res
 	}
-	claim := l.claimAfterCorrection(le, taken)
+	claim := l.claimAfterCorrection(le, taken, repriced.total)
 	if treasury, moved := left[treasuryUSD]; moved {
 		claimed := l.claimedDollars - l.DollarClaim(supplier).Dollars + claim.Dollars
 		if res := checkCover(treasury, claimed); res.Code != CodeOK {
 			return res
 		}
 	}
+	l.reprice(repriced)
 	l.setClaim(supplier, claim)
 	l.reduceHolds(le, l.heldPartOf(c.Lease, le, taken))
 	i, row := l.corrections.add()

@@ -51,6 +51,15 @@ func (le *LeaseRow) dollarsFor(amount NJ) NUSD {
 	return scaleUp(le.Charged-le.Unconverted, amount, le.Paid+le.Fee)
 }
 
+// claimFor returns what some of a lease's earnings have added to its supplier's claim.
+func (le *LeaseRow) claimFor(amount NJ) DollarClaim {
+	if amount <= 0 || le.PayIn != USD || le.Unclaimed.Amount >= le.Paid {
+		return DollarClaim{}
+	}
+	unclaimed := DollarClaim{Amount: scale(le.Unclaimed.Amount, amount, le.Paid), Dollars: scale(le.Unclaimed.Dollars, amount, le.Paid)}
+	return DollarClaim{Amount: amount, Dollars: le.dollarsFor(amount)}.minus(unclaimed)
+}
+
 // SetDollarPayouts says whether earnings give their supplier a claim from now on. Existing claims stay.
 type SetDollarPayouts struct{ On bool }
 
@@ -99,14 +108,21 @@ func (l *Ledger) setClaim(id SupplierID, claim DollarClaim) {
 // addToClaim adds a conversion to the claim of its lease's supplier, and returns the USD that it has added.
 // Money that was only lent to the customer adds nothing.
 func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
-	if !l.dollarPayouts || l.mayBeLentMoney(le.Customer, c.late) {
-		return 0
-	}
 	fee := feeOf(NJ(c.before+c.dollars), le.FeePPM) - feeOf(NJ(c.before), le.FeePPM) // as in pay, so that it doesn't drift
 	dollars := c.dollars - NUSD(fee)
-	claim := &l.suppliers.edit(int(l.supplierOf(le.supplier))).claim
-	claim.Amount += c.paid
-	claim.Dollars += dollars
+	if !l.dollarPayouts || l.mayBeLentMoney(le.Customer, c.late) {
+		if l.follows(RevisionClaims) {
+			le.Unclaimed.Amount += c.paid
+			le.Unclaimed.Dollars += dollars
+		}
+		return 0
+	}
+	s := l.suppliers.edit(int(l.supplierOf(le.supplier)))
+	s.claim.Amount += c.paid
+	s.claim.Dollars += dollars
+	if l.follows(RevisionClaims) {
+		s.lastClaimed = l.now
+	}
 	l.claimedDollars += dollars
 	return dollars
 }

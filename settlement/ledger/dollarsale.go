@@ -152,6 +152,9 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	l.sales.remove(sale.rowID())
 	waiting, reference := l.withdrawingAccount(JOULE), ref("withdrawal", w.ID)
 	if w.State == WithdrawalConfirmed {
+		if l.follows(RevisionClaims) {
+			w.Sold = DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}
+		}
 		l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, waiting, treasuryJoule, sale.Amount)
 		l.treasuryGained()
 		return

@@ -7,11 +7,25 @@ import (
 
 // This file decides how much of a claim each event takes (rule M20). A fine or a correction takes an
 // amount of USD that doesn't depend on the claim, and a payout leaves alone what they may still take.
-// So their order doesn't change a supplier's USD. A claim can have USD left and no JOULE, if earlier
-// sales have handed over the JOULE already.
+// So their order doesn't change a supplier's USD. dollarreprice.go does the same for its JOULE.
 
 func (c DollarClaim) minus(taken DollarClaim) DollarClaim {
 	return DollarClaim{Amount: max(0, c.Amount-taken.Amount), Dollars: max(0, c.Dollars-taken.Dollars)}
+}
+
+func (c DollarClaim) plus(more DollarClaim) DollarClaim {
+	return DollarClaim{Amount: NJ(addSat(int64(c.Amount), int64(more.Amount))), Dollars: plus(c.Dollars, more.Dollars)}
+}
+
+// jouleOf returns the JOULE of so many of a claim's USD, rounded down.
+func (c DollarClaim) jouleOf(dollars NUSD) NJ {
+	switch {
+	case dollars <= 0:
+		return 0
+	case dollars >= c.Dollars:
+		return c.Amount
+	}
+	return scale(c.Amount, dollars, c.Dollars)
 }
 
 // upTo is like part, but returns the whole of a claim that has no JOULE.
@@ -38,15 +52,13 @@ func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 }
 
 // afterFine returns what a fine leaves of a claim. It takes claimed JOULE first, or a supplier could pay it with JOULE
-// that it has bought cheaply. The USD are those of its whole amount, because a sale may have left it too little JOULE.
+// that it has bought cheaply. It takes the USD of its whole amount, even if it found too little JOULE, less what other JOULE has paid.
 func (l *Ledger) afterFine(claim DollarClaim, f *Fine) DollarClaim {
 	if !l.follows(RevisionClaims) {
 		return claim.less(f.Plan.Taken(), l.reportedLease(f))
 	}
-	if f.Plan.Taken() == 0 {
-		return claim
-	}
-	return claim.minus(DollarClaim{Amount: f.Plan.Taken(), Dollars: l.penaltyDollars(f.Plan.Amount, f.Plan.Lease, f.Issued)})
+	paidOtherwise := max(0, f.Plan.Taken()-claim.Amount)
+	return claim.minus(DollarClaim{Amount: f.Plan.Taken(), Dollars: l.penaltyDollars(f.Plan.Amount-paidOtherwise, f.Plan.Lease, f.Issued)})
 }
 
 // claimAfterFines returns a supplier's claim as it will be if its fines in escrow become final.
@@ -59,17 +71,18 @@ func (l *Ledger) claimAfterFines(id SupplierID) DollarClaim {
 }
 
 // claimAfterCorrection returns the claim of a lease's supplier as it will be once some of the lease's JOULE is taken back.
-func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken NJ) DollarClaim {
+// Before that, repricing returns some sold JOULE. Earnings that added no claim leave as a payout does.
+func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken, returned NJ) DollarClaim {
 	id := l.supplierOf(le.supplier)
 	claim := l.DollarClaim(id)
 	if !l.follows(RevisionClaims) || taken <= 0 {
 		return claim.less(taken, le)
 	}
-	if le.PayIn != USD || le.Paid == 0 { // the lease has added nothing to the claim
-		left := NJ(l.balance(le.supplier)+l.requestedOf(le.supplier)) - taken
-		return l.claimAfterPayout(id, taken, left)
-	}
-	return claim.minus(DollarClaim{Amount: taken, Dollars: le.dollarsFor(taken)})
+	claimed := le.claimFor(taken)
+	unclaimed := taken - claimed.Amount
+	claim = l.claimAfterPayout(id, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed)
+	claim.Amount += returned
+	return claim.minus(claimed)
 }
 
 // claimAfterPayout returns a supplier's claim after a payout in JOULE that has left it so much JOULE.
@@ -80,27 +93,27 @@ func (l *Ledger) claimAfterPayout(id SupplierID, paid, left NJ) DollarClaim {
 	}
 	afterFines := l.claimAfterFines(id)
 	claimed := min(paid, afterFines.Amount-left)
-	free, withReported := l.unheldClaim(l.now, id)
+	free, ifCleared := l.unheldClaim(l.now, id)
 	first := free.part(min(claimed, free.Amount))
-	first.Dollars = max(first.Dollars, withReported.part(first.Amount).Dollars)
+	first.Dollars = max(first.Dollars, ifCleared.part(first.Amount).Dollars)
 	rest := afterFines.minus(first).part(claimed - first.Amount) // held earnings that the stake covers
 	return claim.minus(first).minus(rest)
 }
 
-// unheldClaim returns the part of a supplier's claim that is neither fined nor held, and that part together with
-// reported earnings. A supplier can report its own lease, even one that it has sold already. So payouts use
-// the exchange rate of whichever part gives the supplier less.
-func (l *Ledger) unheldClaim(now Time, id SupplierID) (free, withReported DollarClaim) {
+// unheldClaim returns the part of a supplier's claim that is neither fined nor held, and what that part would be
+// if reports were rejected and fines voided. Either may happen, so payouts use the exchange rate of whichever
+// gives the supplier less.
+func (l *Ledger) unheldClaim(now Time, id SupplierID) (free, ifCleared DollarClaim) {
 	free = l.claimAfterFines(id)
-	withReported = free
+	ifCleared = l.DollarClaim(id)
 	for _, h := range l.EarningsHolds(now, id) {
 		held := l.claimedPartOf(h)
 		free = free.minus(held)
 		if h.Reason != HoldReport {
-			withReported = withReported.minus(held)
+			ifCleared = ifCleared.minus(held)
 		}
 	}
-	return free, withReported
+	return free, ifCleared
 }
 
 // claimedPartOf leaves out a hold's earnings from the time when payouts in USD were off.
@@ -119,8 +132,8 @@ func (l *Ledger) sellableClaim(now Time, id SupplierID) DollarClaim {
 	if !l.follows(RevisionClaims) {
 		return l.DollarClaim(id)
 	}
-	free, withReported := l.unheldClaim(now, id)
-	free.Dollars = min(free.Dollars, withReported.upTo(free.Amount).Dollars)
+	free, ifCleared := l.unheldClaim(now, id)
+	free.Dollars = min(free.Dollars, ifCleared.upTo(free.Amount).Dollars)
 	return free
 }
 

@@ -274,7 +274,7 @@ func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
 	le := l.leases.get(int(id))
 	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id)}
 	if l.follows(RevisionDollars) {
-		earned.Dollars = le.dollarsFor(earned.Amount)
+		earned.Dollars = le.claimFor(earned.Amount).Dollars
 	}
 	earned.Charged -= l.correctedCharge(id)
 	return earned
@@ -406,7 +406,7 @@ func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
 func (l *Ledger) takeFromHolds(le *LeaseRow, taken NJ) {
 	supplier, charged := l.supplierOf(le.supplier), le.chargeFor(taken)
 	holds := l.holdsFrom(l.now, le.Customer)
-	left := EarningsHold{Amount: -taken, Dollars: -le.dollarsFor(taken)}
+	left := EarningsHold{Amount: -taken, Dollars: -le.claimFor(taken).Dollars}
 	for i, h := range slices.Backward(holds) {
 		if h.Supplier != supplier {
 			continue

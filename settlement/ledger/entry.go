@@ -95,7 +95,7 @@ const (
 	ReasonWriteOff        Reason = 24 // losses → owed
 	ReasonCreditLine      Reason = 25 // credit → customer, and back
 	ReasonSell            Reason = 26 // supplier → withdrawing → treasury (JOULE), and treasury → supplier (USD)
-	ReasonSellReturn      Reason = 27 // both back, if the withdrawal fails
+	ReasonSellReturn      Reason = 27 // both back, if the withdrawal fails; JOULE alone if a sale is repriced
 )
 
 // Entry is one line of the journal. Seq is dense from 1 over the whole ledger.

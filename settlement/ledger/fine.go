@@ -363,7 +363,11 @@ func (l *Ledger) approveFine(c *ApproveFine) Result {
 
 // issue takes the fine into escrow.
 func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
+	repriced := l.planRepricing(l.now, l.fineDeduction(&plan, l.now)) // planSources has counted on the same
+	l.reprice(repriced)
+
 	f := l.fines.edit(int(id))
+	f.Repriced = repriced.parts
 	f.State, f.Plan, f.Issued, f.Ends, f.Approved = FineInEscrow, plan, l.now, plan.FinalAt, approved
 	l.linkFine(f)
 	l.due.push(dueItem{at: f.Ends, kind: dueFine, id: uint32(id)})
@@ -392,6 +396,9 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 			f.Parts = append(f.Parts, UnbondingPart{Unbonding: u, Amount: n})
 			l.moveSome(t, s.unbonding, escrow, n)
 		}
+	}
+	if repriced.treasury < 0 {
+		l.treasuryGained()
 	}
 }
 
@@ -473,6 +480,7 @@ func (l *Ledger) voidFine(c *VoidFine) Result {
 			l.moveSome(t, escrow, s.unbonding, part.Amount)
 		}
 	}
+	l.undoRepricing(f)
 	return Result{ID: uint64(c.Fine)}
 }
 
@@ -496,10 +504,12 @@ func (l *Ledger) fineDue(id FineID) {
 		l.lowerRank(f)
 		l.noteConviction(f)
 	}
+	if f.State == FineFinal {
+		l.setClaim(f.Plan.Supplier, l.afterFine(l.DollarClaim(f.Plan.Supplier), f))
+	}
 	if f.Plan.Taken() == 0 {
 		return
 	}
-	l.setClaim(f.Plan.Supplier, l.afterFine(l.DollarClaim(f.Plan.Supplier), f))
 	escrow := l.escrowAccount()
 	t := Transfer{Lease: f.Plan.Lease, Ref: ref("fine", id), Reason: ReasonRemedy}
 	if f.Plan.Remedy > 0 {

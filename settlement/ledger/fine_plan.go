@@ -176,7 +176,7 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	}
 	p.Amount = min(p.Schedule, max(0, share(p.Required, l.policy.Fines.DayCapPPM)-today))
 
-	l.planSources(p)
+	l.planSources(p, now)
 	if remedy > 0 {
 		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
 	}
@@ -186,7 +186,7 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 }
 
 // planSources sees what there is to take of a fine's amount (rule F4).
-func (l *Ledger) planSources(p *FinePlan) {
+func (l *Ledger) planSources(p *FinePlan, now Time) {
 	s := l.suppliers.get(int(p.Supplier))
 	left := p.Amount
 	take := func(have NJ) NJ {
@@ -194,7 +194,8 @@ func (l *Ledger) planSources(p *FinePlan) {
 		left -= n
 		return n
 	}
-	p.FromEarnings = take(NJ(l.balance(s.joule)))
+	repriced := l.planRepricing(now, l.fineDeduction(p, now))
+	p.FromEarnings = take(NJ(l.balance(s.joule)) + repriced.total)
 	p.FromStake = take(l.bonded(s))
 	p.FromUnbonding = take(l.balanceOr0(s.unbonding))
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // LeaseRow is a lease's terms and running values: what every usage record
-// touches, and little else. It is five cache lines, without a pointer. Exported
+// touches, and little else. It is about five cache lines, without a pointer. Exported
 // for snapshots; read a lease through Ledger.Lease.
 type LeaseRow struct {
 	Host      HostID
@@ -49,6 +49,8 @@ type LeaseRow struct {
 	Billed         Totals // Claimed within its bounds (rule U6)
 	ClaimedStandby Totals // as the host last said, standby
 	Standby        Totals // ClaimedStandby within its bounds
+
+	Unclaimed DollarClaim // the earnings that added nothing to the supplier's claim, from RevisionClaims on
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

@@ -214,7 +214,7 @@ func (l *Ledger) planReport(f *Fine, now Time) (FinePlan, Result) {
 	}
 	penalty := max(int64(p.Amount), l.leastPenalty())
 	p.Amount = NJ(addSat(penalty, int64(l.earningsOf(f.Case.Lease))))
-	l.planSources(&p)
+	l.planSources(&p, now)
 	p.Remedy = min(p.Taken(), l.uncompensated(&p, le))
 	return p, Result{}
 }
@@ -252,19 +252,26 @@ func (l *Ledger) earningsOf(id LeaseID) NJ {
 func (l *Ledger) reportHolds(now Time, id SupplierID) []EarningsHold {
 	var holds []EarningsHold
 	for _, fine := range l.casesOf[id] {
-		f := l.fines.get(int(fine))
-		if !f.Report.Holds || f.State != FineProposedState || now >= f.Ends {
-			continue
+		if f := l.fines.get(int(fine)); f.holdsEarnings(now) {
+			holds = append(holds, l.reportHold(now, f))
 		}
-		hold := l.earnedBy(f.Case.Lease)
-		hold.Customer, hold.Supplier, hold.Reason, hold.Until = f.Plan.Customer, id, HoldReport, f.Ends
-		hold.Amount = NJ(addSat(int64(hold.Amount), l.leastPenalty()))
-		if l.follows(RevisionClaims) {
-			hold.Dollars = l.penaltyDollars(hold.Amount, f.Case.Lease, now)
-		}
-		holds = append(holds, hold)
 	}
 	return holds
+}
+
+// holdsEarnings reports whether a fine is an undecided report that holds its lease's earnings.
+func (f *Fine) holdsEarnings(now Time) bool {
+	return f.Report.Holds && f.State == FineProposedState && now < f.Ends
+}
+
+func (l *Ledger) reportHold(now Time, f *Fine) EarningsHold {
+	hold := l.earnedBy(f.Case.Lease)
+	hold.Customer, hold.Supplier, hold.Reason, hold.Until = f.Plan.Customer, f.Plan.Supplier, HoldReport, f.Ends
+	hold.Amount = NJ(addSat(int64(hold.Amount), l.leastPenalty()))
+	if l.follows(RevisionClaims) {
+		hold.Dollars = l.penaltyDollars(hold.Amount, f.Case.Lease, now)
+	}
+	return hold
 }
 
 // lowerRank adds a final fine for wrong results to its host's faults (rule H2).

@@ -159,6 +159,8 @@ type supplier struct {
 	convicted Time      // when its last fine for wrong results became final; 0: never
 	usd       AccountID // 0: not opened yet
 	suspended bool
+
+	lastClaimed Time // when earnings were last added to the claim, from RevisionClaims on
 }
 
 type host struct {

@@ -82,6 +82,20 @@ func (s *seller) wantInTheEnd(nusd, nj int64) {
 	}
 }
 
+// interleave runs the events of several stories in a random order. The events of one story keep their order.
+func interleave(t *rapid.T, stories [][]func()) {
+	var turns []int
+	for i, story := range stories {
+		for range story {
+			turns = append(turns, i)
+		}
+	}
+	for _, i := range rapid.Permutation(turns).Draw(t, "order") {
+		stories[i][0]()
+		stories[i] = stories[i][1:]
+	}
+}
+
 // The model adds up each lease's USD, and knows no order. Leases 0 and 1 are paid by wire and stay as they are,
 // lease 2 is reported, and leases 3 and 4 share a card's hold.
 func TestM20_SalesHoldsCorrectionsAndFinesCommute(t *testing.T) {
@@ -91,7 +105,6 @@ func TestM20_SalesHoldsCorrectionsAndFinesCommute(t *testing.T) {
 		upheld, chargedBack := rapid.Bool().Draw(t, "upheld"), rapid.Bool().Draw(t, "charged back")
 		s := newSeller(t, ledger.RevisionLast, rates...)
 
-		// The events of one story keep their order.
 		sellAll := func() { s.sell(1000 * usd) }
 		report := []func(){func() { s.report(s.leases[2]) }, sellAll}
 		stories := [][]func(){{func() { s.sell(10 * usd) }}, {func() { s.takeBack(3, percents[0]) }}, {func() { s.takeBack(4, percents[1]) }}}
@@ -108,16 +121,7 @@ func TestM20_SalesHoldsCorrectionsAndFinesCommute(t *testing.T) {
 		}
 		stories = append(stories, report)
 
-		var turns []int
-		for i, story := range stories {
-			for range story {
-				turns = append(turns, i)
-			}
-		}
-		for _, i := range rapid.Permutation(turns).Draw(t, "order") {
-			stories[i][0]()
-			stories[i] = stories[i][1:]
-		}
+		interleave(t, stories)
 		s.wantInTheEnd(wantUSD, wantNJ)
 	})
 }

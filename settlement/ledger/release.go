@@ -99,8 +99,8 @@ func (l *Ledger) reportValue(id FineID) NUSD {
 	if !l.follows(RevisionDollars) || !f.Report.Holds || f.State != FineProposedState {
 		return 0
 	}
-	earned := l.earnedBy(f.Case.Lease)
-	return max(earned.Dollars, l.inUSD(int64(earned.Amount), JOULE))
+	earned := l.earningsOf(f.Case.Lease)
+	return max(l.leases.get(int(f.Case.Lease)).dollarsFor(earned), l.inUSD(int64(earned), JOULE))
 }
 
 // finedDollars returns what an issued fine keeps of its supplier's claim.

@@ -222,7 +222,8 @@ func (l *Ledger) restoreSupplier(_ int, s *SupplierState) error {
 		return fmt.Errorf("claim %+v", s.Claim)
 	}
 	l.claimedDollars += s.Claim.Dollars
-	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned, claim: s.Claim, usd: s.USD, suspended: s.Suspended}, s.Name)
+	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned, claim: s.Claim, usd: s.USD, suspended: s.Suspended,
+		lastClaimed: s.LastClaimed}, s.Name)
 	return nil
 }
 
@@ -266,7 +267,8 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 		return fmt.Errorf("terms %+v out of range", *le)
 	case le.Opened < 0 || le.Opened > l.now || s.Closed < 0 || s.Closed > l.now:
 		return fmt.Errorf("opened %d, closed %d: after %d", le.Opened, s.Closed, l.now)
-	case min(s.FirstHold, le.Hold, int64(le.HeldNUSD), int64(le.Charged), int64(le.Unconverted), int64(le.Paid), int64(le.Fee)) < 0:
+	case min(s.FirstHold, le.Hold, int64(le.HeldNUSD), int64(le.Charged), int64(le.Unconverted), int64(le.Paid), int64(le.Fee)) < 0,
+		le.Unclaimed.Amount < 0, le.Unclaimed.Dollars < 0:
 		return fmt.Errorf("negative amount in %+v", *le)
 	}
 	slice, ok := sliceCost(s.SliceMs, le.Resources, &le.Prices)

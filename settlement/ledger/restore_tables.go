@@ -107,7 +107,8 @@ func (l *Ledger) restoreTables(st *State) error {
 func (l *Ledger) restoreWithdrawal(id WithdrawalID, w *Withdrawal) error {
 	payer, ok := l.Account(w.Account)
 	if !ok || w.ID != id || payer.Currency != w.Currency || l.withdrawing[w.Currency-1] == 0 ||
-		w.Amount <= 0 || w.State < WithdrawalOpen || w.State > WithdrawalFailed {
+		w.Amount <= 0 || w.State < WithdrawalOpen || w.State > WithdrawalFailed ||
+		w.Sold.Amount < 0 || w.Sold.Dollars < 0 {
 		return fmt.Errorf("restore withdrawal %d: %+v", id, *w)
 	}
 	_, row := l.withdrawals.add()
@@ -150,6 +151,10 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 	for _, part := range f.Parts {
 		u, known := l.Unbonding(part.Unbonding)
 		ok = ok && known && u.Supplier == p.Supplier && part.Amount > 0
+	}
+	for _, part := range f.Repriced {
+		w, known := l.Withdrawal(part.Withdrawal)
+		ok = ok && known && l.supplierOf(w.Account) == p.Supplier && max(part.Amount, -part.Amount) > 0
 	}
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,

@@ -32,6 +32,8 @@ type Withdrawal struct {
 	Requested Time
 	Ended     Time   // 0 while requested
 	Text      string // the outside reference, or why it failed
+
+	Sold DollarClaim // what a supplier's paid sale has taken. Not in Fields: snapshots have it from RevisionClaims on
 }
 
 func (w *Withdrawal) Fields(f *Fields) {
@@ -161,6 +163,8 @@ type Fine struct {
 	ByWhy    string
 	Parts    []UnbondingPart // of Plan.FromUnbonding
 	Report   Report          // not in Fields: snapshots have it only once a lease was reported
+
+	Repriced []Sale // the JOULE that sales gave back when it was issued. Not in Fields: snapshots have it from RevisionClaims on
 }
 
 func (i *Fine) Fields(f *Fields) {

@@ -165,7 +165,8 @@ func TestForms(t *testing.T) {
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment and held earnings",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports and locations",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations and dollars"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations and dollars",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations, dollars and repriced sales"} {
 		st := fullState()
 		st.Revised = name != "state"
 		st.Amended = strings.Contains(name, "amendment")
@@ -198,6 +199,11 @@ func TestForms(t *testing.T) {
 			st.EarningsHolds[0].Unconverted, st.EarningsHolds[0].Dollars = 1, 2
 		} else {
 			st.LaterRevision, st.Deadlines = 0, nil
+		}
+		if strings.Contains(name, "repriced") {
+			st.LaterRevision = ledger.RevisionClaims
+			ledgertest.Fill(&st.Withdrawals[0].Sold)
+			ledgertest.Fill(&st.Fines[0].Repriced)
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

@@ -47,6 +47,7 @@ const (
 	snapshotChecked  = 17 // adds leases' caps, and customers' reports of leases
 	snapshotLocated  = 18 // adds hosts' locations
 	snapshotDollars  = 19 // adds the number of the revision, claims and sales for USD, suspended suppliers, standbys' caps and leases' deadlines
+	snapshotClaims   = 20 // adds leases' unclaimed earnings, and what the repricing of sales needs
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -194,9 +195,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotDollars {
+	if version < snapshotVersion || version > snapshotClaims {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotDollars), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotClaims), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.LaterRevision >= ledger.RevisionClaims:
+		return snapshotClaims
 	case st.LaterRevision != 0, len(st.Deadlines) > 0:
 		return snapshotDollars
 	case len(st.Locations) > 0:
@@ -106,6 +108,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 				ledger.Num(f, "usd", &s.USD)
 				f.Bool("suspended", &s.Suspended)
 			}
+			if version >= snapshotClaims {
+				ledger.Num(f, "last_claimed", &s.LastClaimed)
+			}
 		}
 	}
 	job, lease, device := (*ledger.JobState).Fields, (*ledger.LeaseState).Fields, (*ledger.Device).Fields
@@ -117,6 +122,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		lease = func(s *ledger.LeaseState, f *ledger.Fields) {
 			s.Fields(f)
 			f.Raw("input", s.Input[:])
+			if version >= snapshotClaims {
+				s.Row.Unclaimed.Fields(f)
+			}
 		}
 		device = func(d *ledger.Device, f *ledger.Fields) {
 			d.Fields(f)
@@ -128,6 +136,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		fine = func(v *ledger.Fine, f *ledger.Fields) {
 			v.Fields(f)
 			v.Report.Fields(f)
+			if version >= snapshotClaims {
+				ledger.List(f, "repriced", &v.Repriced)
+			}
 		}
 		extraLease = func(x *ledger.ExtraLease, f *ledger.Fields) {
 			x.Fields(f)
@@ -144,11 +155,17 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "dollars", &h.Dollars)
 		}
 	}
+	withdrawal := func(w *ledger.Withdrawal, f *ledger.Fields) {
+		w.Fields(f)
+		if version >= snapshotClaims {
+			w.Sold.Fields(f)
+		}
+	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
 	c := &contents{st: st, version: version,
 		lists: []table{
 			list("rates", &st.Rates, (*ledger.Rate).Fields),
-			list("withdrawals", &st.Withdrawals, (*ledger.Withdrawal).Fields),
+			list("withdrawals", &st.Withdrawals, withdrawal),
 			list("corrections", &st.Corrections, correction),
 			list("unbondings", &st.Unbondings, (*ledger.Unbonding).Fields),
 			list("fines", &st.Fines, fine),

@@ -128,6 +128,10 @@ func (f *filler) fill(v reflect.Value) {
 
 // addedLater reports whether a row got a field after its form was pinned. Filling it would change the values of later rows.
 func addedLater(row reflect.Type, field reflect.StructField) bool {
+	switch row.Name() + "." + field.Name {
+	case "Withdrawal.Sold", "Fine.Repriced", "LeaseRow.Unclaimed", "SupplierState.LastClaimed":
+		return true
+	}
 	isOfHold := row == reflect.TypeFor[ledger.EarningsHold]() && (field.Name == "Unconverted" || field.Name == "Dollars")
 	return isOfHold || field.Type == reflect.TypeFor[ledger.Report]() || field.Type == reflect.TypeFor[ledger.LeaseCap]()
 }
