@@ -77,15 +77,7 @@ func buildPackage(t *testing.T, root, bin, version string) string {
 func buildPackageOf(t *testing.T, root, nfpmFile, bin, version string) string {
 	t.Helper()
 	to := filepath.Join(t.TempDir(), "joule.deb")
-	config, err := os.ReadFile(filepath.Join(root, nfpmFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	quick := filepath.Join(t.TempDir(), "nfpm.yaml") // the same, but not compressed
-	if err := os.WriteFile(quick, append(config, "deb:\n  compression: none\n"...), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(t.Context(), filepath.Join(root, "build/bin/nfpm"), "-config", quick, "-target", to)
+	cmd := exec.CommandContext(t.Context(), filepath.Join(root, "build/bin/nfpm"), "-config", nfpmFile, "-compression", "none", "-target", to)
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "VERSION="+version, "ARCH="+runtime.GOARCH, "BIN="+bin)
 	if out, err := cmd.CombinedOutput(); err != nil {
