@@ -164,8 +164,7 @@ func (s *siege) awaitAlloc(job, status string) string {
 	s.Helper()
 	list := string(s.pastTheServers()) + `alloc status -t '{{range .}}{{.JobID}} {{.ID}} {{.ClientStatus}}{{println}}{{end}}'`
 	pattern := `(?m)^` + s.jobID(job) + `(/\S+)? ` + uuid + ` (` + status + `)`
-	s.server.await(list, pattern)
-	return string(find(uuid, s.server.run(list, pattern)))
+	return string(find(uuid, s.server.await(list, pattern)))
 }
 
 func (s *siege) awaitLog(c client, alloc, pattern string) {

@@ -138,18 +138,20 @@ func (m *machine) run(script, pattern string) string {
 	return string(find(pattern, out))
 }
 
-// await repeats a script until its output matches.
-func (m *machine) await(script, pattern string) {
+// await repeats a script until its output matches, and returns the match.
+func (m *machine) await(script, pattern string) string {
 	m.Helper()
-	m.awaitWithin(2*time.Minute, script, pattern)
+	return m.awaitWithin(2*time.Minute, script, pattern)
 }
 
-func (m *machine) awaitWithin(limit time.Duration, script, pattern string) {
+func (m *machine) awaitWithin(limit time.Duration, script, pattern string) string {
 	m.Helper()
 	for began := time.Now(); ; time.Sleep(500 * time.Millisecond) {
-		if out, _ := m.try(script); find(pattern, out) != nil {
-			return
-		} else if time.Since(began) > limit {
+		out, _ := m.try(script)
+		if match := find(pattern, out); match != nil {
+			return string(match)
+		}
+		if time.Since(began) > limit {
 			m.Fatalf("%s: %s: want %s:\n%s", m.ip, script, pattern, out)
 		}
 	}
