@@ -118,6 +118,7 @@ func (b *books) reprice(t *ledger.Transfer, from, to string) bool {
 }
 
 // checkRepricing checks after a block that each repricing has a correction or fine, which took all that sales returned.
+// After a void, only what the sales have taken limits that.
 func (a *auditor) checkRepricing(block uint64) {
 	d := &a.books.dollars
 	for _, account := range slices.Sorted(maps.Keys(d.returned)) {

@@ -277,6 +277,7 @@ func (b *books) fineChanged(e *ledger.Entry, c *ledger.FineChanged) {
 			give(ledger.ReasonRemedy, "customer/"+cust.Name, f.Plan.Remedy)
 		}
 		give(ledger.ReasonForfeit, "treasury", f.Plan.Taken()-f.Plan.Remedy)
+		addUpToMax(b.dollars.mayReturn, "supplier/"+s.name, int64(f.Plan.Taken()))
 	case ledger.FineVoided:
 		b.dollars.mayReturn["supplier/"+s.name] = math.MaxInt64 // the sales take back what the fine had changed
 		give(ledger.ReasonFineReturn, "supplier/"+s.name, f.Plan.FromEarnings)

@@ -189,7 +189,7 @@ func (l *Ledger) correct(c *Correct) Result {
 	if res := l.checkNotFined(c.Lease, taken); res.Code != CodeOK {
 		return res
 	}
-	claim := l.claimAfterCorrection(le, taken, repriced.total)
+	claim := l.claimAfterCorrection(le, taken, &repriced)
 	if treasury, moved := left[treasuryUSD]; moved {
 		claimed := l.claimedDollars - l.DollarClaim(supplier).Dollars + claim.Dollars
 		if res := checkCover(treasury, claimed); res.Code != CodeOK {

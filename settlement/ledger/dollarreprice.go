@@ -1,17 +1,16 @@
 package ledger
 
-// A sale takes JOULE at the average exchange rate of a claim. A correction or a fine changes that average, so
-// it first reprices the earlier sales, as if they had come after it (rule M20). Repricing moves JOULE between the
-// claim and those sales, and never changes any USD.
-
-// claimRounding is how far a claim's USD may be off because each correction and fine rounds up.
-const claimRounding NUSD = 100
+// Payouts take from a claim at its average exchange rate. A correction or a fine changes that average, so it first
+// reprices the earlier payouts, as if they had come after it (rule M20). What was paid out stays as it is: a sale
+// takes less or more JOULE for its USD, and a payout in JOULE takes less or more USD from the claim.
+//
+// This file plans a repricing and carries it out. dollaraverage.go has the arithmetic.
 
 // deduction is what a correction or a fine is about to take from a claim.
 type deduction struct {
 	DollarClaim
 	supplier SupplierID
-	since    Time // earlier sales can't have had any of it
+	since    Time // payouts before this time aren't repriced
 
 	cardHeld  DollarClaim // the part that a card payment's hold has always kept from being sold
 	otherHeld DollarClaim // the holds of other kinds that end with the deduction
@@ -40,9 +39,9 @@ func (l *Ledger) correctionDeduction(id LeaseID, le *LeaseRow, taken NJ) *deduct
 }
 
 // fineDeduction returns what a fine takes. Only a report's fine takes a lease's earnings. Others take from the
-// claim as it is, so they leave the sales alone that came before its latest earnings.
+// claim as it is, so they don't reprice the payouts from before its latest earnings.
 func (l *Ledger) fineDeduction(p *FinePlan, now Time) *deduction {
-	d := &deduction{supplier: p.Supplier, since: l.suppliers.get(int(p.Supplier)).lastClaimed}
+	d := &deduction{supplier: p.Supplier, since: l.suppliers.get(int(p.Supplier)).history.LastEarned}
 	d.Amount = p.Amount
 	d.Dollars = l.penaltyDollars(p.Amount, p.Lease, now)
 	if p.Reason != FineWrongResults {
@@ -67,7 +66,7 @@ func (l *Ledger) pastSale(w *Withdrawal) pastSale {
 	if open, isOpen := l.sales.get(uint32(w.ID)); isOpen {
 		return pastSale{DollarClaim: DollarClaim{Amount: open.Amount, Dollars: NUSD(w.Amount)}, withdrawal: w.ID}
 	}
-	return pastSale{DollarClaim: w.Sold, withdrawal: w.ID, paid: true}
+	return pastSale{DollarClaim: w.FromClaim, withdrawal: w.ID, paid: true}
 }
 
 // salesSince returns a supplier's sales from a time on, and their sum.
@@ -82,12 +81,27 @@ func (l *Ledger) salesSince(id SupplierID, since Time) (sales []pastSale, sum Do
 	return sales, sum
 }
 
-// repricing is the JOULE that a supplier's sales give back. The amounts are negative if the sales take more.
+// joulePayoutsSince returns the payouts in JOULE that have taken from a supplier's claim from a time on, and their sum.
+func (l *Ledger) joulePayoutsSince(id SupplierID, since Time) (payouts []WithdrawalID, sum DollarClaim) {
+	for _, withdrawal := range l.withdrawalsOf[l.suppliers.get(int(id)).joule] {
+		if w := l.withdrawals.get(int(withdrawal)); w.FromClaim.Amount > 0 && w.Ended >= since {
+			payouts = append(payouts, withdrawal)
+			sum = sum.plus(w.FromClaim)
+		}
+	}
+	return payouts, sum
+}
+
+// repricing is what a supplier's payouts give back to its claim. The amounts are negative if they take more.
 type repricing struct {
 	supplier SupplierID
 	parts    []Sale
 	total    NJ
 	treasury NJ // the part of total that paid sales have
+
+	joulePayouts []WithdrawalID
+	paidOut      DollarClaim // their sum
+	dollars      NUSD        // what they give back
 }
 
 // addToPlan has a sale give back an amount, as far as the sale and the treasury have it.
@@ -103,29 +117,70 @@ func (l *Ledger) addToPlan(plan *repricing, sale pastSale, amount NJ) {
 	}
 }
 
-// planRepricing says how a deduction reprices earlier sales, and changes nothing.
+// planRepricing says how a deduction reprices earlier payouts, and changes nothing.
 func (l *Ledger) planRepricing(now Time, d *deduction) repricing {
 	plan := repricing{supplier: d.supplier}
-	sales, sold := l.salesSince(d.supplier, d.since)
-	if !l.follows(RevisionClaims) || len(sales) == 0 {
+	if !l.follows(RevisionClaims) {
 		return plan
 	}
-	returned := min(l.oversold(now, d, sold), sold.Amount)
+	plan.joulePayouts, plan.paidOut = l.joulePayoutsSince(d.supplier, d.since)
+	pool := l.poolOf(now, d)
+	l.planSales(&plan, d, pool)
+	if len(plan.joulePayouts) == 0 {
+		return plan
+	}
+	pool.free.Amount += plan.total
+	atHighestRate := worth(int64(plan.paidOut.Amount), l.suppliers.get(int(d.supplier)).history.HighestRate)
+	allowed := max(0, atHighestRate-plan.paidOut.Dollars)
+	plan.dollars = max(-allowed, min(pool.overpaidDollars(plan.paidOut), plan.paidOut.Dollars))
+	return plan
+}
+
+// poolOf divides a supplier's claim as it matters to a deduction.
+func (l *Ledger) poolOf(now Time, d *deduction) claimPool {
+	var holds DollarClaim
+	for _, h := range l.EarningsHolds(now, d.supplier) {
+		holds = holds.plus(l.claimedPartOf(h))
+	}
+	whole := l.claimAfterFines(d.supplier).minus(d.cardHeld)
+	free := whole.minus(holds.minus(d.cardHeld).minus(d.otherHeld))
+	return claimPool{free: free, held: whole.minus(free), taken: d.minus(d.cardHeld)}
+}
+
+// planSales adds the sales to a plan. They share the repricing with the plan's payouts in JOULE.
+func (l *Ledger) planSales(plan *repricing, d *deduction, pool claimPool) {
+	sales, sold := l.salesSince(d.supplier, d.since)
+	if len(sales) == 0 {
+		return
+	}
+	all := sold.plus(plan.paidOut)
+	returned := min(scaleSigned(pool.oversoldJoule(all), sold.Dollars, all.Dollars), sold.Amount)
 	if returned < 0 {
-		returned = max(returned, -l.mostToSell(d, sold))
+		spare := NJ(l.balance(l.suppliers.get(int(d.supplier)).joule)) - d.Amount
+		allowed := l.mostJouleFor(d.supplier, sold.Dollars) - sold.Amount
+		returned = min(0, max(returned, -spare, -allowed))
 	}
 	for _, sale := range sales {
 		var part NJ
 		if returned > 0 {
 			part = scale(returned, sale.Amount, sold.Amount)
 		} else {
-			part = -scale(-returned, sale.Dollars, sold.Dollars)
+			part = scaleSigned(returned, sale.Dollars, sold.Dollars)
 		}
-		l.addToPlan(&plan, sale, part)
+		l.addToPlan(plan, sale, part)
 		returned -= part
 		sold = sold.minus(sale.DollarClaim)
 	}
-	return plan
+}
+
+// repriceForFinalFine must precede taking a final fine from the claim. Payouts during its escrow have had the
+// exchange rate that a void would have given, if that was worse.
+func (l *Ledger) repriceForFinalFine(f *Fine) {
+	plan := l.planRepricing(l.now, &deduction{DollarClaim: f.FromClaim, supplier: f.Plan.Supplier, since: f.Issued})
+	if plan.total >= 0 && plan.dollars >= 0 {
+		l.reprice(plan)
+		f.FromClaim.Dollars -= plan.dollars
+	}
 }
 
 // undoRepricing must follow the transfers that return a voided fine. A sale that has failed since has nothing to undo.
@@ -143,77 +198,12 @@ func (l *Ledger) undoRepricing(f *Fine) {
 	}
 }
 
-// mostToSell limits the further JOULE that sales may take. A fine can leave a claim much JOULE and hardly any USD.
-// At that average, a sale of one cent would take it all, so no sale is repriced below the lowest exchange rate.
-func (l *Ledger) mostToSell(d *deduction, sold DollarClaim) NJ {
-	var atLowestRate NJ
-	for _, rate := range l.rates {
-		atLowestRate = max(atLowestRate, NJ(jouleFor(sold.Dollars, 0, rate.NUSDPerJoule)))
-	}
-	spare := NJ(l.balance(l.suppliers.get(int(d.supplier)).joule)) - d.Amount
-	return max(0, min(spare, atLowestRate-sold.Amount))
-}
-
-// oversold returns how much less JOULE earlier sales would have taken after a deduction. It is negative if
-// they would have taken more.
-func (l *Ledger) oversold(now Time, d *deduction, sold DollarClaim) NJ {
-	taken := d.minus(d.cardHeld)
-	if taken.Dollars <= claimRounding {
-		return 0
-	}
-	var holds DollarClaim
-	for _, h := range l.EarningsHolds(now, d.supplier) {
-		holds = holds.plus(l.claimedPartOf(h))
-	}
-	whole := l.claimAfterFines(d.supplier).minus(d.cardHeld)
-	free := whole.minus(holds.minus(d.cardHeld).minus(d.otherHeld))
-
-	var returned NJ
-	if taken.Dollars < free.Dollars {
-		returned = oversoldIfDollarsRemain(free, sold, taken)
-	} else {
-		returned = oversoldIfNoneRemain(free, whole.minus(free), taken)
-	}
-	isRoundingError := max(returned, -returned) <= taken.jouleOf(claimRounding)
-	if isRoundingError && taken.Amount <= whole.Amount {
-		return 0
-	}
-	return returned
-}
-
-// oversoldIfDollarsRemain is oversold for a deduction that leaves some unheld USD. Those USD get the average
-// exchange rate of all that the deduction leaves, sold or not.
-//
-// That average can include earnings that came after the sales. So the result is kept between 0, which is right
-// if nothing of the deduction was sold, and what is right if all of it was.
-func oversoldIfDollarsRemain(free, sold, taken DollarClaim) NJ {
-	remaining := free.Dollars - taken.Dollars
-	lacking := taken.Amount - free.Amount
-	atAverage := lacking + free.plus(sold).minus(taken).jouleOf(remaining)
-	ifAllSold := lacking + free.jouleOf(remaining)
-	return max(min(0, ifAllSold), min(atAverage, max(0, ifAllSold)))
-}
-
-// oversoldIfNoneRemain is oversold for a deduction that takes all unheld USD, and then held USD. The claim gives up
-// the JOULE of those USD. If it has too few USD, the supplier was overpaid, and its other JOULE must cover the rest.
-func oversoldIfNoneRemain(free, held, taken DollarClaim) NJ {
-	available := free.Dollars + held.Dollars
-	if available == 0 {
-		return 0
-	}
-	covered := taken.Amount
-	if available < taken.Dollars-claimRounding {
-		covered = taken.jouleOf(available)
-	}
-	return covered - free.Amount - held.jouleOf(taken.Dollars-free.Dollars)
-}
-
-// reprice carries out a plan.
+// reprice carries out a plan. The caller adds the plan's USD to the claim, together with its deduction.
 func (l *Ledger) reprice(plan repricing) {
 	for _, part := range plan.parts {
 		sale, isOpen := l.sales.get(uint32(part.Withdrawal))
 		if !isOpen {
-			l.withdrawals.edit(int(part.Withdrawal)).Sold.Amount -= part.Amount
+			l.withdrawals.edit(int(part.Withdrawal)).FromClaim.Amount -= part.Amount
 			continue
 		}
 		sale.Amount -= part.Amount
@@ -221,6 +211,15 @@ func (l *Ledger) reprice(plan repricing) {
 		l.returnSold(plan.supplier, l.withdrawingAccount(JOULE), part.Amount, ref("withdrawal", part.Withdrawal))
 	}
 	l.returnSold(plan.supplier, treasuryJoule, plan.treasury, "repriced")
+	if plan.dollars == 0 {
+		return
+	}
+	rest := DollarClaim{Amount: plan.paidOut.Amount, Dollars: plan.paidOut.Dollars - plan.dollars}
+	for _, id := range plan.joulePayouts {
+		taken := &l.withdrawals.edit(int(id)).FromClaim
+		*taken = rest.part(taken.Amount)
+		rest = rest.minus(*taken)
+	}
 }
 
 // returnSold moves sold JOULE from an account back to a supplier's balance and claim. A negative amount sells more.

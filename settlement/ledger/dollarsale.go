@@ -153,7 +153,7 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	waiting, reference := l.withdrawingAccount(JOULE), ref("withdrawal", w.ID)
 	if w.State == WithdrawalConfirmed {
 		if l.follows(RevisionClaims) {
-			w.Sold = DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}
+			w.FromClaim = DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}
 		}
 		l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, waiting, treasuryJoule, sale.Amount)
 		l.treasuryGained()

@@ -7,7 +7,7 @@ import (
 
 // This file decides how much of a claim each event takes (rule M20). A fine or a correction takes an
 // amount of USD that doesn't depend on the claim, and a payout leaves alone what they may still take.
-// So their order doesn't change a supplier's USD. dollarreprice.go does the same for its JOULE.
+// So their order doesn't change a supplier's USD. dollarreprice.go corrects the payouts that came first.
 
 func (c DollarClaim) minus(taken DollarClaim) DollarClaim {
 	return DollarClaim{Amount: max(0, c.Amount-taken.Amount), Dollars: max(0, c.Dollars-taken.Dollars)}
@@ -51,14 +51,21 @@ func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 	return l.inUSD(int64(amount), JOULE) // that rate is forgotten
 }
 
-// afterFine returns what a fine leaves of a claim. It takes claimed JOULE first, or a supplier could pay it with JOULE
-// that it has bought cheaply. It takes the USD of its whole amount, even if it found too little JOULE, less what other JOULE has paid.
+// claimedBy returns what a fine takes from a claim. It takes claimed JOULE first, or a supplier could pay it with JOULE
+// that it has bought cheaply. Its USD are those of its whole amount, less the part paid with JOULE outside the claim,
+// and less what repriced payouts give back.
+func (l *Ledger) claimedBy(p *FinePlan, claim DollarClaim, issued Time, repriced NUSD) DollarClaim {
+	paidOtherwise := max(0, p.Taken()-claim.Amount)
+	dollars := l.penaltyDollars(p.Amount-paidOtherwise, p.Lease, issued) - repriced
+	return DollarClaim{Amount: p.Taken() - paidOtherwise, Dollars: max(0, min(dollars, claim.Dollars))}
+}
+
+// afterFine returns what a fine leaves of a claim.
 func (l *Ledger) afterFine(claim DollarClaim, f *Fine) DollarClaim {
 	if !l.follows(RevisionClaims) {
 		return claim.less(f.Plan.Taken(), l.reportedLease(f))
 	}
-	paidOtherwise := max(0, f.Plan.Taken()-claim.Amount)
-	return claim.minus(DollarClaim{Amount: f.Plan.Taken(), Dollars: l.penaltyDollars(f.Plan.Amount-paidOtherwise, f.Plan.Lease, f.Issued)})
+	return claim.minus(f.FromClaim)
 }
 
 // claimAfterFines returns a supplier's claim as it will be if its fines in escrow become final.
@@ -71,8 +78,8 @@ func (l *Ledger) claimAfterFines(id SupplierID) DollarClaim {
 }
 
 // claimAfterCorrection returns the claim of a lease's supplier as it will be once some of the lease's JOULE is taken back.
-// Before that, repricing returns some sold JOULE. Earnings that added no claim leave as a payout does.
-func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken, returned NJ) DollarClaim {
+// That includes its repricing. Earnings that added no claim leave as a payout does.
+func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken NJ, repriced *repricing) DollarClaim {
 	id := l.supplierOf(le.supplier)
 	claim := l.DollarClaim(id)
 	if !l.follows(RevisionClaims) || taken <= 0 {
@@ -81,7 +88,8 @@ func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken, returned NJ) DollarCl
 	claimed := le.claimFor(taken)
 	unclaimed := taken - claimed.Amount
 	claim = l.claimAfterPayout(id, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed)
-	claim.Amount += returned
+	claim.Amount += repriced.total
+	claim.Dollars += repriced.dollars
 	return claim.minus(claimed)
 }
 
@@ -141,10 +149,22 @@ func (l *Ledger) sellableClaim(now Time, id SupplierID) DollarClaim {
 func (l *Ledger) soldJoule(id SupplierID, dollars NUSD) NJ {
 	first := l.sellableClaim(l.now, id)
 	if dollars <= first.Dollars {
-		return scaleUp(first.Amount, dollars, first.Dollars)
+		return min(scaleUp(first.Amount, dollars, first.Dollars), l.mostJouleFor(id, dollars))
 	}
 	rest := l.DollarClaim(id).minus(first)
 	return first.Amount + scaleUp(rest.Amount, dollars-first.Dollars, rest.Dollars)
+}
+
+// mostJouleFor limits what a sale takes. A fine can leave a claim much JOULE and hardly any USD. At that average,
+// a sale of one cent would take it all. The limit is the JOULE at the supplier's lowest exchange rate, and a
+// tenth more, so that a small fine leaves no remainder.
+func (l *Ledger) mostJouleFor(id SupplierID, dollars NUSD) NJ {
+	lowest := l.suppliers.get(int(id)).history.LowestRate
+	if lowest == 0 {
+		return JouleSupplyMax
+	}
+	most := jouleFor(dollars, 0, lowest)
+	return NJ(addSat(most, most/10))
 }
 
 // saleValue is the inverse of soldJoule.

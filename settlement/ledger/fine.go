@@ -368,6 +368,9 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 
 	f := l.fines.edit(int(id))
 	f.Repriced = repriced.parts
+	if l.follows(RevisionClaims) {
+		f.FromClaim = l.claimedBy(&plan, l.claimAfterFines(plan.Supplier), l.now, repriced.dollars)
+	}
 	f.State, f.Plan, f.Issued, f.Ends, f.Approved = FineInEscrow, plan, l.now, plan.FinalAt, approved
 	l.linkFine(f)
 	l.due.push(dueItem{at: f.Ends, kind: dueFine, id: uint32(id)})
@@ -504,20 +507,29 @@ func (l *Ledger) fineDue(id FineID) {
 		l.lowerRank(f)
 		l.noteConviction(f)
 	}
-	if f.State == FineFinal {
-		l.setClaim(f.Plan.Supplier, l.afterFine(l.DollarClaim(f.Plan.Supplier), f))
+	if f.State != FineFinal {
+		return
 	}
+	l.forfeit(f)
+	l.repriceForFinalFine(f)
+	l.setClaim(f.Plan.Supplier, l.afterFine(l.DollarClaim(f.Plan.Supplier), f))
+	if f.Plan.Taken() > 0 {
+		l.treasuryGained()
+	}
+}
+
+// forfeit pays out what a final fine has in escrow.
+func (l *Ledger) forfeit(f *Fine) {
 	if f.Plan.Taken() == 0 {
 		return
 	}
 	escrow := l.escrowAccount()
-	t := Transfer{Lease: f.Plan.Lease, Ref: ref("fine", id), Reason: ReasonRemedy}
+	t := Transfer{Lease: f.Plan.Lease, Ref: ref("fine", f.ID), Reason: ReasonRemedy}
 	if f.Plan.Remedy > 0 {
 		l.moveSome(t, escrow, l.customers.get(int(f.Plan.Customer)).account(JOULE), f.Plan.Remedy)
 	}
 	t.Reason = ReasonForfeit
 	l.moveSome(t, escrow, treasuryJoule, f.Plan.Taken()-f.Plan.Remedy)
-	l.treasuryGained()
 }
 
 // String returns the state's name.

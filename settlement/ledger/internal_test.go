@@ -395,7 +395,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 // look at them, and fill cache lines as they were laid out to.
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
-		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 80, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
+		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 96, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
 		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 5*64 + 16, reflect.TypeFor[leaseTerms](): 64,
 		reflect.TypeFor[keyRow](): 64,
 	} {

@@ -160,7 +160,7 @@ type supplier struct {
 	usd       AccountID // 0: not opened yet
 	suspended bool
 
-	lastClaimed Time // when earnings were last added to the claim, from RevisionClaims on
+	history ClaimHistory
 }
 
 type host struct {

@@ -167,6 +167,14 @@ func scale[V, P ~int64](v V, part, whole P) V {
 	return V(u128{}.addMul(uint64(v), uint64(part)).divSat(uint64(whole)))
 }
 
+// scaleSigned is scale for a v that may be negative. It rounds towards zero.
+func scaleSigned[V, P ~int64](v V, part, whole P) V {
+	if v < 0 {
+		return -scale(-v, part, whole)
+	}
+	return scale(v, part, whole)
+}
+
 // scaleUp is scale, rounded up.
 func scaleUp[V, P ~int64](v V, part, whole P) V {
 	return V(u128{}.addMul(uint64(v), uint64(part)).add(uint64(whole) - 1).divSat(uint64(whole)))

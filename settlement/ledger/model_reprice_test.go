@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -178,6 +179,42 @@ func TestM20_WhatIsUnsoldDoesNotDependOnTheOrder(t *testing.T) {
 	})
 }
 
+// In the model, payouts in either currency take the average exchange rate of what the supplier keeps in the end.
+func TestM20_PayoutsInJouleCommuteToo(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		rates := rapid.SliceOfN(rapid.SampledFrom([]ledger.NUSD{lowRate, 33_333_333, 50_000_000, highRate}), 4, 4).Draw(t, "rates")
+		percents := rapid.SliceOfN(rapid.SampledFrom([]int64{100, 50, 10}), 3, 3).Draw(t, "percents")
+		shares := rapid.SampledFrom([][2]int64{{0, 49}, {0, 20}, {10, 10}, {20, 2}}).Draw(t, "percent sold, and in each payout in JOULE")
+		s := unheldSeller(t, rates...)
+		s.must(&ledger.SetRate{NUSDPerJoule: rates[2]})
+
+		var nj, nusd int64
+		for i, percent := range append(percents, 0) {
+			nj += s.earned[i] - s.earned[i]*percent/100
+			nusd += 49 * usd * (100 - percent) / 100
+		}
+		payOut := func() { s.payOut(earningsRequest(nj / 100 * shares[1])) }
+		interleave(t, [][]func(){
+			{func() { s.sell(nusd / 100 * shares[0]) }},
+			{payOut, payOut},
+			{func() { s.takeBack(0, percents[0]) }},
+			{func() { s.takeBack(1, percents[1]) }},
+			{func() { s.fine(s.earned[2] * percents[2] / 100); s.wait(2) }},
+		})
+		left := 100 - shares[0] - 2*shares[1]
+		s.wantClaim(ledger.DollarClaim{Amount: ledger.NJ(nj / 100 * left), Dollars: ledger.NUSD(nusd / 100 * left)}, 0)
+	})
+}
+
+// At the low rate, the fine takes the claim's remaining JOULE but only an eighth of its USD.
+func TestM20_ASmallPayoutInJouleDoesNotTakeAllThatAFineLeaves(t *testing.T) {
+	s := unheldSeller(t, highRate, highRate, highRate)
+	s.payOut(earningsRequest(10 * joule))
+	s.must(&ledger.SetRate{NUSDPerJoule: lowRate})
+	s.fine(1460 * joule)
+	s.wantInTheEnd(146*usd*7/8, 0)
+}
+
 // The fine takes all 1,470 JOULE, at an eighth of the exchange rate at which they were earned.
 func TestM20_AVoidedFinePaysNothingTwice(t *testing.T) {
 	for _, soldBefore := range []int64{0, 60 * usd, 128 * usd} {
@@ -263,7 +300,7 @@ func TestM20_TheTreasuryDoesNotPayForAnOverpaidSupplier(t *testing.T) {
 
 func TestM20_AReportAfterASaleLeavesTheStake(t *testing.T) {
 	for _, rates := range [][2]ledger.NUSD{{highRate, lowRate}, {lowRate, highRate}} {
-		for _, sold := range []int64{0, 98, 145} {
+		for _, sold := range []int64{0, 98, 146} {
 			s := unheldSeller(t, rates[0], rates[0], rates[0])
 			s.stakeBought(5000)
 			s.earn(rates[1], 0)
@@ -276,19 +313,59 @@ func TestM20_AReportAfterASaleLeavesTheStake(t *testing.T) {
 	}
 }
 
-// The supplier earns at the low rate, and JOULE then gets eight times as expensive. So 1,470 JOULE have all of the claim's USD.
-func TestM20_ASaleIsNotRepricedBelowTheLowestRate(t *testing.T) {
-	for _, sold := range []int64{cent, usd, 70 * usd} {
+// The supplier earns at the low rate, and JOULE then gets eight times as expensive. So the fine takes an
+// eighth of the claim's JOULE, but all except 1 USD. The sale takes a tenth more than 80 JOULE.
+func TestM20_ASmallSaleDoesNotTakeAllThatAFineLeaves(t *testing.T) {
+	for _, finedFirst := range []bool{false, true} {
 		s := unheldSeller(t, lowRate, lowRate, lowRate)
-		s.sell(sold)
-		before := s.joules()
+		s.must(&ledger.SetRate{NUSDPerJoule: lowRate / 100}) // nothing is earned at this rate
 		s.must(&ledger.SetRate{NUSDPerJoule: highRate})
-		s.fine(1470 * joule)
-		s.wait(2)
-		if got, want := s.joules(), before-1470*joule; got != want {
-			t.Errorf("%d nUSD sold: the supplier has %d nJ, want %d", sold, got, want)
+		if finedFirst {
+			s.fine(1460 * joule)
+		}
+		s.sell(usd)
+		if !finedFirst {
+			s.fine(1460 * joule)
+		}
+		s.wantInTheEnd(usd, (11760-1460-88)*joule)
+	}
+}
+
+// Each payout takes a quarter of what the fine leaves.
+func TestM20_APayoutDuringAFinesEscrowCostsTheSame(t *testing.T) {
+	for _, rate := range []ledger.NUSD{lowRate, 50_000_000, highRate} {
+		kept := ledger.DollarClaim{Amount: 4500 * joule, Dollars: 147*usd - 400*rate}
+		for _, payout := range []*ledger.RequestWithdrawal{dollarRequest(int64(kept.Dollars / 4)), earningsRequest(int64(kept.Amount / 4))} {
+			for turn := range 3 {
+				s := unheldSeller(t, highRate, highRate, lowRate)
+				s.must(&ledger.SetRate{NUSDPerJoule: rate})
+				events := []func(){func() { s.fine(400 * joule) }, func() { s.wait(2) }}
+				for _, event := range slices.Insert(events, turn, func() { s.payOut(payout) }) {
+					event()
+				}
+				s.wantClaim(ledger.DollarClaim{Amount: kept.Amount * 3 / 4, Dollars: kept.Dollars * 3 / 4}, 0)
+			}
 		}
 	}
+}
+
+func TestM20_AFineLeavesTheEarningsThatComeDuringItsEscrow(t *testing.T) {
+	s := unheldSeller(t, lowRate, lowRate, lowRate)
+	s.stakeBought(5000)
+	s.sell(147 * usd)
+	s.fine(490 * joule)
+	s.earn(highRate, 0)
+	s.wantInTheEnd(196*usd, 0)
+	s.wantStake(5000 - 490)
+}
+
+func TestM20_ClaimsAndFinesOutlastTheRevision(t *testing.T) {
+	s := newSeller(t, ledger.RevisionDollars, highRate, lowRate, lowRate)
+	s.must(&ledger.SetRate{NUSDPerJoule: highRate})
+	s.fine(100 * joule)
+	s.must(ledger.RevisionClaims.Command())
+	s.sell(147 * usd)
+	s.wantInTheEnd(137*usd, 0)
 }
 
 // The fine is worth 49 USD. The claim has an eighth of its JOULE, and the stake pays the rest.

@@ -108,7 +108,7 @@ func (l *Ledger) restoreWithdrawal(id WithdrawalID, w *Withdrawal) error {
 	payer, ok := l.Account(w.Account)
 	if !ok || w.ID != id || payer.Currency != w.Currency || l.withdrawing[w.Currency-1] == 0 ||
 		w.Amount <= 0 || w.State < WithdrawalOpen || w.State > WithdrawalFailed ||
-		w.Sold.Amount < 0 || w.Sold.Dollars < 0 {
+		w.FromClaim.Amount < 0 || w.FromClaim.Dollars < 0 {
 		return fmt.Errorf("restore withdrawal %d: %+v", id, *w)
 	}
 	_, row := l.withdrawals.add()
@@ -154,8 +154,9 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 	}
 	for _, part := range f.Repriced {
 		w, known := l.Withdrawal(part.Withdrawal)
-		ok = ok && known && l.supplierOf(w.Account) == p.Supplier && max(part.Amount, -part.Amount) > 0
+		ok = ok && known && l.supplierOf(w.Account) == p.Supplier && part.Amount >= -JouleSupplyMax
 	}
+	ok = ok && f.FromClaim.Amount >= 0 && f.FromClaim.Dollars >= 0
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,
 		f.Case.Lease != 0 && !l.everHad(f.Case.Lease), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,

@@ -108,6 +108,8 @@ func (l *Ledger) revise(key string, to Revision) Result {
 			l.due = l.currentlyDue()
 		case RevisionDollars:
 			l.holdUnconverted()
+		case RevisionClaims:
+			l.adoptClaims()
 		}
 	}
 	return Result{}

@@ -155,7 +155,7 @@ type SupplierState struct {
 	USD       AccountID
 	Suspended bool
 
-	LastClaimed Time
+	History ClaimHistory
 }
 
 func (s *SupplierState) Fields(f *Fields) {
@@ -327,7 +327,7 @@ func (l *Ledger) State() *State {
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
 		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding, Earned: s.earned,
-			Claim: s.claim, USD: s.usd, Suspended: s.suspended, LastClaimed: s.lastClaimed}
+			Claim: s.claim, USD: s.usd, Suspended: s.suspended, History: s.history}
 	})
 	st.Hosts = tableOf(&l.hosts, func(_ int, h *host, out *HostState) {
 		*out = HostState{Name: l.texts.text(h.texts, 0), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey, Offer: h.offer, HasOffer: h.hasOffer, Retired: h.retired}

@@ -311,8 +311,12 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	}
 	l.transfer(&t)
 	l.endSale(w)
-	if state == WithdrawalConfirmed {
-		l.trimClaim(w.Account, w.Amount)
+	if state != WithdrawalConfirmed {
+		return Result{ID: uint64(id)}
+	}
+	taken := l.trimClaim(w.Account, w.Amount)
+	if w.Currency == JOULE && l.follows(RevisionClaims) {
+		w.FromClaim = taken
 	}
 	return Result{ID: uint64(id)}
 }

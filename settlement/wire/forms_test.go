@@ -202,8 +202,9 @@ func TestForms(t *testing.T) {
 		}
 		if strings.Contains(name, "repriced") {
 			st.LaterRevision = ledger.RevisionClaims
-			ledgertest.Fill(&st.Withdrawals[0].Sold)
+			ledgertest.Fill(&st.Withdrawals[0].FromClaim)
 			ledgertest.Fill(&st.Fines[0].Repriced)
+			ledgertest.Fill(&st.Fines[0].FromClaim)
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

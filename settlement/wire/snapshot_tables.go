@@ -109,7 +109,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 				f.Bool("suspended", &s.Suspended)
 			}
 			if version >= snapshotClaims {
-				ledger.Num(f, "last_claimed", &s.LastClaimed)
+				s.History.Fields(f)
 			}
 		}
 	}
@@ -137,6 +137,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			v.Fields(f)
 			v.Report.Fields(f)
 			if version >= snapshotClaims {
+				v.FromClaim.Fields(f)
 				ledger.List(f, "repriced", &v.Repriced)
 			}
 		}
@@ -158,7 +159,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	withdrawal := func(w *ledger.Withdrawal, f *ledger.Fields) {
 		w.Fields(f)
 		if version >= snapshotClaims {
-			w.Sold.Fields(f)
+			w.FromClaim.Fields(f)
 		}
 	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
