@@ -243,8 +243,8 @@ func TestM20_LaterEarningsAreNotRepriced(t *testing.T) {
 			ledger.DollarClaim{Amount: 3430 * joule},
 		},
 		"their own correction": {
-			func(s *seller) { s.earn(50_000_000, 0); s.takeBack(3, 100) },
-			ledger.DollarClaim{Amount: 980 * joule, Dollars: 49 * usd},
+			func(s *seller) { s.earn(50_000_000, 0); s.takeBack(4, 100) },
+			ledger.DollarClaim{Amount: 3920 * joule, Dollars: 49 * usd},
 		},
 		"a correction of what was sold": { // is paid by selling 0.49 USD more
 			func(s *seller) { s.takeBack(0, 1) },
@@ -263,12 +263,12 @@ func TestM20_LaterEarningsAreNotRepriced(t *testing.T) {
 }
 
 func TestM20_EarningsThatACardHoldsWereNeverSold(t *testing.T) {
-	s := newSeller(t, ledger.RevisionLast, highRate, 50_000_000, 50_000_000)
+	s := newSeller(t, ledger.RevisionLast, lowRate, 50_000_000, 50_000_000)
 	s.earn(lowRate, 60)
 	s.sell(2450 * cent)
 	s.wait(31) // only the last lease is still held
 	s.takeBack(3, 100)
-	s.wantClaim(ledger.DollarClaim{Amount: (245 + 2*980) * joule, Dollars: (2450 + 2*4900) * cent}, 0)
+	s.wantClaim(ledger.DollarClaim{Amount: (1960 + 2*980) * joule, Dollars: (2450 + 2*4900) * cent}, 0)
 }
 
 func TestM20_ACorrectionAndTheEndOfAHoldCommute(t *testing.T) {
