@@ -167,6 +167,7 @@ type Run struct {
 	Attempts        []*RunAttempt          `protobuf:"bytes,13,rep,name=attempts,proto3" json:"attempts,omitempty"`                 // oldest first; at most the last 40
 	Retries         uint32                 `protobuf:"varint,14,opt,name=retries,proto3" json:"retries,omitempty"`                  // by `joule retry`
 	NomadJob        string                 `protobuf:"bytes,15,opt,name=nomad_job,json=nomadJob,proto3" json:"nomad_job,omitempty"` // as JSON, to submit it again; empty if it is too large
+	Files           *RunFiles              `protobuf:"bytes,16,opt,name=files,proto3" json:"files,omitempty"`                       // of all attempts together; absent: unknown
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -306,6 +307,13 @@ func (x *Run) GetNomadJob() string {
 	return ""
 }
 
+func (x *Run) GetFiles() *RunFiles {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 // RunAttempt is a run's time on one host.
 type RunAttempt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -317,11 +325,12 @@ type RunAttempt struct {
 	EndedUnixMs   int64                  `protobuf:"varint,6,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`       // 0: it hasn't ended
 	// "exited", "out_of_memory", "time_limit", "incomplete" (its files weren't copied), "cant_start", "no_money",
 	// "budget", "host_lost", "moved" (its host was drained or paused) or "stopped"; empty until its end.
-	Cause         string `protobuf:"bytes,7,opt,name=cause,proto3" json:"cause,omitempty"`
-	Detail        string `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
-	ExitCode      *int32 `protobuf:"varint,9,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
-	ChargedNusd   int64  `protobuf:"varint,10,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`
-	Retry         uint32 `protobuf:"varint,11,opt,name=retry,proto3" json:"retry,omitempty"` // the run's retries when it was placed
+	Cause         string    `protobuf:"bytes,7,opt,name=cause,proto3" json:"cause,omitempty"`
+	Detail        string    `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
+	ExitCode      *int32    `protobuf:"varint,9,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
+	ChargedNusd   int64     `protobuf:"varint,10,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`
+	Retry         uint32    `protobuf:"varint,11,opt,name=retry,proto3" json:"retry,omitempty"` // the run's retries when it was placed
+	Files         *RunFiles `protobuf:"bytes,12,opt,name=files,proto3" json:"files,omitempty"`  // absent: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -433,6 +442,90 @@ func (x *RunAttempt) GetRetry() uint32 {
 	return 0
 }
 
+func (x *RunAttempt) GetFiles() *RunFiles {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+// RunFiles says how far a run's /checkpoint, /out and writable volumes were saved, by the word of its hosts.
+type RunFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SavedUnixMs   int64                  `protobuf:"varint,1,opt,name=saved_unix_ms,json=savedUnixMs,proto3" json:"saved_unix_ms,omitempty"`    // all that the command had written by then is saved; 0: no save is known
+	Complete      bool                   `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`                               // the command has ended, and its last files are saved
+	WritesLost    bool                   `protobuf:"varint,3,opt,name=writes_lost,json=writesLost,proto3" json:"writes_lost,omitempty"`         // it has ended without that last save, so what it wrote after saved_unix_ms may be lost
+	BucketWaitMs  int64                  `protobuf:"varint,4,opt,name=bucket_wait_ms,json=bucketWaitMs,proto3" json:"bucket_wait_ms,omitempty"` // billed time in which no command ran, because the region's bucket or servers failed
+	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`                                    // why the newest save has failed or left something out, for people
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RunFiles) Reset() {
+	*x = RunFiles{}
+	mi := &file_joule_v1_run_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RunFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RunFiles) ProtoMessage() {}
+
+func (x *RunFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_run_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RunFiles.ProtoReflect.Descriptor instead.
+func (*RunFiles) Descriptor() ([]byte, []int) {
+	return file_joule_v1_run_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RunFiles) GetSavedUnixMs() int64 {
+	if x != nil {
+		return x.SavedUnixMs
+	}
+	return 0
+}
+
+func (x *RunFiles) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *RunFiles) GetWritesLost() bool {
+	if x != nil {
+		return x.WritesLost
+	}
+	return false
+}
+
+func (x *RunFiles) GetBucketWaitMs() int64 {
+	if x != nil {
+		return x.BucketWaitMs
+	}
+	return 0
+}
+
+func (x *RunFiles) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 var File_joule_v1_run_proto protoreflect.FileDescriptor
 
 const file_joule_v1_run_proto_rawDesc = "" +
@@ -447,7 +540,7 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\bwith_job\x18\x05 \x01(\bR\awithJob\"]\n" +
 	"\x10ListRunsResponse\x12!\n" +
 	"\x04runs\x18\x01 \x03(\v2\r.joule.v1.RunR\x04runs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\xbf\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\xe9\x03\n" +
 	"\x03Run\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -464,9 +557,10 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\fcharged_nusd\x18\f \x01(\x03R\vchargedNusd\x120\n" +
 	"\battempts\x18\r \x03(\v2\x14.joule.v1.RunAttemptR\battempts\x12\x18\n" +
 	"\aretries\x18\x0e \x01(\rR\aretries\x12\x1b\n" +
-	"\tnomad_job\x18\x0f \x01(\tR\bnomadJobB\f\n" +
+	"\tnomad_job\x18\x0f \x01(\tR\bnomadJob\x12(\n" +
+	"\x05files\x18\x10 \x01(\v2\x12.joule.v1.RunFilesR\x05filesB\f\n" +
 	"\n" +
-	"_exit_code\"\xd5\x02\n" +
+	"_exit_code\"\xff\x02\n" +
 	"\n" +
 	"RunAttempt\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
@@ -480,9 +574,17 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\texit_code\x18\t \x01(\x05H\x00R\bexitCode\x88\x01\x01\x12!\n" +
 	"\fcharged_nusd\x18\n" +
 	" \x01(\x03R\vchargedNusd\x12\x14\n" +
-	"\x05retry\x18\v \x01(\rR\x05retryB\f\n" +
+	"\x05retry\x18\v \x01(\rR\x05retry\x12(\n" +
+	"\x05files\x18\f \x01(\v2\x12.joule.v1.RunFilesR\x05filesB\f\n" +
 	"\n" +
-	"_exit_code2O\n" +
+	"_exit_code\"\xa9\x01\n" +
+	"\bRunFiles\x12\"\n" +
+	"\rsaved_unix_ms\x18\x01 \x01(\x03R\vsavedUnixMs\x12\x1a\n" +
+	"\bcomplete\x18\x02 \x01(\bR\bcomplete\x12\x1f\n" +
+	"\vwrites_lost\x18\x03 \x01(\bR\n" +
+	"writesLost\x12$\n" +
+	"\x0ebucket_wait_ms\x18\x04 \x01(\x03R\fbucketWaitMs\x12\x16\n" +
+	"\x06detail\x18\x05 \x01(\tR\x06detail2O\n" +
 	"\n" +
 	"RunService\x12A\n" +
 	"\bListRuns\x12\x19.joule.v1.ListRunsRequest\x1a\x1a.joule.v1.ListRunsResponseB=Z;github.com/joulecloud/joule/settlement/api/joule/v1;joulev1b\x06proto3"
@@ -499,23 +601,26 @@ func file_joule_v1_run_proto_rawDescGZIP() []byte {
 	return file_joule_v1_run_proto_rawDescData
 }
 
-var file_joule_v1_run_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_joule_v1_run_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_joule_v1_run_proto_goTypes = []any{
 	(*ListRunsRequest)(nil),  // 0: joule.v1.ListRunsRequest
 	(*ListRunsResponse)(nil), // 1: joule.v1.ListRunsResponse
 	(*Run)(nil),              // 2: joule.v1.Run
 	(*RunAttempt)(nil),       // 3: joule.v1.RunAttempt
+	(*RunFiles)(nil),         // 4: joule.v1.RunFiles
 }
 var file_joule_v1_run_proto_depIdxs = []int32{
 	2, // 0: joule.v1.ListRunsResponse.runs:type_name -> joule.v1.Run
 	3, // 1: joule.v1.Run.attempts:type_name -> joule.v1.RunAttempt
-	0, // 2: joule.v1.RunService.ListRuns:input_type -> joule.v1.ListRunsRequest
-	1, // 3: joule.v1.RunService.ListRuns:output_type -> joule.v1.ListRunsResponse
-	3, // [3:4] is the sub-list for method output_type
-	2, // [2:3] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	4, // 2: joule.v1.Run.files:type_name -> joule.v1.RunFiles
+	4, // 3: joule.v1.RunAttempt.files:type_name -> joule.v1.RunFiles
+	0, // 4: joule.v1.RunService.ListRuns:input_type -> joule.v1.ListRunsRequest
+	1, // 5: joule.v1.RunService.ListRuns:output_type -> joule.v1.ListRunsResponse
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_run_proto_init() }
@@ -531,7 +636,7 @@ func file_joule_v1_run_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_run_proto_rawDesc), len(file_joule_v1_run_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

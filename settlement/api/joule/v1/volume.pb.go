@@ -30,6 +30,8 @@ const (
 	VolumeAction_VOLUME_ACTION_SIGN        VolumeAction = 3 // presign GET and PUT requests
 	VolumeAction_VOLUME_ACTION_COMMIT      VolumeAction = 4 // make the upload a snapshot
 	VolumeAction_VOLUME_ACTION_CLOSE       VolumeAction = 5 // drop the upload; a task stops being the writer
+	VolumeAction_VOLUME_ACTION_COMMIT_ALL  VolumeAction = 6 // carry out all of a task's commits, or none
+	VolumeAction_VOLUME_ACTION_REPORT      VolumeAction = 7 // tell the run's record of a task's files; needs no volume and no bucket
 )
 
 // Enum value maps for VolumeAction.
@@ -41,6 +43,8 @@ var (
 		3: "VOLUME_ACTION_SIGN",
 		4: "VOLUME_ACTION_COMMIT",
 		5: "VOLUME_ACTION_CLOSE",
+		6: "VOLUME_ACTION_COMMIT_ALL",
+		7: "VOLUME_ACTION_REPORT",
 	}
 	VolumeAction_value = map[string]int32{
 		"VOLUME_ACTION_UNSPECIFIED": 0,
@@ -49,6 +53,8 @@ var (
 		"VOLUME_ACTION_SIGN":        3,
 		"VOLUME_ACTION_COMMIT":      4,
 		"VOLUME_ACTION_CLOSE":       5,
+		"VOLUME_ACTION_COMMIT_ALL":  6,
+		"VOLUME_ACTION_REPORT":      7,
 	}
 )
 
@@ -166,6 +172,9 @@ type VolumeSnapshot struct {
 	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	ContentHash   string                 `protobuf:"bytes,8,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"` // of its names and data, by its writer's word
 	Manifest      string                 `protobuf:"bytes,9,opt,name=manifest,proto3" json:"manifest,omitempty"`                          // the object that lists its files
+	// Its command may have ended within a save of its checkpoint. Such a snapshot can be read by its number, but it never
+	// counts as the newest, and is listed before that one.
+	Salvaged      bool `protobuf:"varint,10,opt,name=salvaged,proto3" json:"salvaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +270,13 @@ func (x *VolumeSnapshot) GetManifest() string {
 		return x.Manifest
 	}
 	return ""
+}
+
+func (x *VolumeSnapshot) GetSalvaged() bool {
+	if x != nil {
+		return x.Salvaged
+	}
+	return false
 }
 
 type ListVolumesRequest struct {
@@ -676,6 +692,9 @@ type VolumeStep struct {
 	Requests           []*BucketRequest       `protobuf:"bytes,5,rep,name=requests,proto3" json:"requests,omitempty"`                                                  // to SIGN; at most 256
 	Manifest           string                 `protobuf:"bytes,6,opt,name=manifest,proto3" json:"manifest,omitempty"`                                                  // to COMMIT
 	SendsSignedHeaders bool                   `protobuf:"varint,7,opt,name=sends_signed_headers,json=sendsSignedHeaders,proto3" json:"sends_signed_headers,omitempty"` // as in BucketRequests
+	Commits            []*VolumeStep          `protobuf:"bytes,8,rep,name=commits,proto3" json:"commits,omitempty"`                                                    // to COMMIT_ALL; one for each volume that has changed
+	Salvaged           bool                   `protobuf:"varint,9,opt,name=salvaged,proto3" json:"salvaged,omitempty"`                                                 // to COMMIT_ALL; as in VolumeSnapshot
+	Files              *RunFiles              `protobuf:"bytes,10,opt,name=files,proto3" json:"files,omitempty"`                                                       // to REPORT
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -759,6 +778,27 @@ func (x *VolumeStep) GetSendsSignedHeaders() bool {
 	return false
 }
 
+func (x *VolumeStep) GetCommits() []*VolumeStep {
+	if x != nil {
+		return x.Commits
+	}
+	return nil
+}
+
+func (x *VolumeStep) GetSalvaged() bool {
+	if x != nil {
+		return x.Salvaged
+	}
+	return false
+}
+
+func (x *VolumeStep) GetFiles() *RunFiles {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
 type VolumeStepResult struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
 	Snapshot      *VolumeSnapshot             `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // the one that was chosen or committed, or the newest; absent: the volume is empty
@@ -766,6 +806,8 @@ type VolumeStepResult struct {
 	Upload        uint64                      `protobuf:"varint,3,opt,name=upload,proto3" json:"upload,omitempty"`    // the number with which the names of new objects begin
 	Wait          bool                        `protobuf:"varint,4,opt,name=wait,proto3" json:"wait,omitempty"`        // the previous writer is saving its last snapshot: repeat the WRITE
 	Signed        *SignBucketRequestsResponse `protobuf:"bytes,5,opt,name=signed,proto3" json:"signed,omitempty"`
+	CanCommitAll  bool                        `protobuf:"varint,6,opt,name=can_commit_all,json=canCommitAll,proto3" json:"can_commit_all,omitempty"` // after a WRITE; servers of 0.6 can't
+	Committed     []*VolumeSnapshot           `protobuf:"bytes,7,rep,name=committed,proto3" json:"committed,omitempty"`                              // by COMMIT_ALL, in the order of its commits
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -835,17 +877,31 @@ func (x *VolumeStepResult) GetSigned() *SignBucketRequestsResponse {
 	return nil
 }
 
+func (x *VolumeStepResult) GetCanCommitAll() bool {
+	if x != nil {
+		return x.CanCommitAll
+	}
+	return false
+}
+
+func (x *VolumeStepResult) GetCommitted() []*VolumeSnapshot {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 var File_joule_v1_volume_proto protoreflect.FileDescriptor
 
 const file_joule_v1_volume_proto_rawDesc = "" +
 	"\n" +
-	"\x15joule/v1/volume.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x13joule/v1/host.proto\"\xb6\x01\n" +
+	"\x15joule/v1/volume.proto\x12\bjoule.v1\x1a\x12joule/v1/app.proto\x1a\x13joule/v1/host.proto\x1a\x12joule/v1/run.proto\"\xb6\x01\n" +
 	"\x06Volume\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fstored_bytes\x18\x02 \x01(\x04R\vstoredBytes\x126\n" +
 	"\tsnapshots\x18\x03 \x03(\v2\x18.joule.v1.VolumeSnapshotR\tsnapshots\x12%\n" +
 	"\x0eonly_suppliers\x18\x04 \x03(\tR\ronlySuppliers\x12\x16\n" +
-	"\x06writer\x18\x05 \x01(\tR\x06writer\"\x8c\x02\n" +
+	"\x06writer\x18\x05 \x01(\tR\x06writer\"\xa8\x02\n" +
 	"\x0eVolumeSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12&\n" +
 	"\x0fcreated_unix_ms\x18\x02 \x01(\x03R\rcreatedUnixMs\x12 \n" +
@@ -856,7 +912,9 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x05files\x18\x06 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12!\n" +
 	"\fcontent_hash\x18\b \x01(\tR\vcontentHash\x12\x1a\n" +
-	"\bmanifest\x18\t \x01(\tR\bmanifest\"D\n" +
+	"\bmanifest\x18\t \x01(\tR\bmanifest\x12\x1a\n" +
+	"\bsalvaged\x18\n" +
+	" \x01(\bR\bsalvaged\"D\n" +
 	"\x12ListVolumesRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"\x85\x01\n" +
@@ -883,7 +941,7 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x19TransferTaskVolumeRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\fR\x04step\"\x8b\x02\n" +
+	"\x04step\x18\x03 \x01(\fR\x04step\"\x81\x03\n" +
 	"\n" +
 	"VolumeStep\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12.\n" +
@@ -892,20 +950,28 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x06upload\x18\x04 \x01(\x04R\x06upload\x123\n" +
 	"\brequests\x18\x05 \x03(\v2\x17.joule.v1.BucketRequestR\brequests\x12\x1a\n" +
 	"\bmanifest\x18\x06 \x01(\tR\bmanifest\x120\n" +
-	"\x14sends_signed_headers\x18\a \x01(\bR\x12sendsSignedHeaders\"\xe0\x01\n" +
+	"\x14sends_signed_headers\x18\a \x01(\bR\x12sendsSignedHeaders\x12.\n" +
+	"\acommits\x18\b \x03(\v2\x14.joule.v1.VolumeStepR\acommits\x12\x1a\n" +
+	"\bsalvaged\x18\t \x01(\bR\bsalvaged\x12(\n" +
+	"\x05files\x18\n" +
+	" \x01(\v2\x12.joule.v1.RunFilesR\x05files\"\xbe\x02\n" +
 	"\x10VolumeStepResult\x124\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x18.joule.v1.VolumeSnapshotR\bsnapshot\x12,\n" +
 	"\x04base\x18\x02 \x01(\v2\x18.joule.v1.VolumeSnapshotR\x04base\x12\x16\n" +
 	"\x06upload\x18\x03 \x01(\x04R\x06upload\x12\x12\n" +
 	"\x04wait\x18\x04 \x01(\bR\x04wait\x12<\n" +
-	"\x06signed\x18\x05 \x01(\v2$.joule.v1.SignBucketRequestsResponseR\x06signed*\xa9\x01\n" +
+	"\x06signed\x18\x05 \x01(\v2$.joule.v1.SignBucketRequestsResponseR\x06signed\x12$\n" +
+	"\x0ecan_commit_all\x18\x06 \x01(\bR\fcanCommitAll\x126\n" +
+	"\tcommitted\x18\a \x03(\v2\x18.joule.v1.VolumeSnapshotR\tcommitted*\xe1\x01\n" +
 	"\fVolumeAction\x12\x1d\n" +
 	"\x19VOLUME_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12VOLUME_ACTION_READ\x10\x01\x12\x17\n" +
 	"\x13VOLUME_ACTION_WRITE\x10\x02\x12\x16\n" +
 	"\x12VOLUME_ACTION_SIGN\x10\x03\x12\x18\n" +
 	"\x14VOLUME_ACTION_COMMIT\x10\x04\x12\x17\n" +
-	"\x13VOLUME_ACTION_CLOSE\x10\x052\xce\x03\n" +
+	"\x13VOLUME_ACTION_CLOSE\x10\x05\x12\x1c\n" +
+	"\x18VOLUME_ACTION_COMMIT_ALL\x10\x06\x12\x18\n" +
+	"\x14VOLUME_ACTION_REPORT\x10\a2\xce\x03\n" +
 	"\rVolumeService\x12J\n" +
 	"\vListVolumes\x12\x1c.joule.v1.ListVolumesRequest\x1a\x1d.joule.v1.ListVolumesResponse\x12K\n" +
 	"\x0eRollBackVolume\x12\x1f.joule.v1.RollBackVolumeRequest\x1a\x18.joule.v1.VolumeSnapshot\x12=\n" +
@@ -943,7 +1009,8 @@ var file_joule_v1_volume_proto_goTypes = []any{
 	(*VolumeStepResult)(nil),           // 11: joule.v1.VolumeStepResult
 	(*HostAuth)(nil),                   // 12: joule.v1.HostAuth
 	(*BucketRequest)(nil),              // 13: joule.v1.BucketRequest
-	(*SignBucketRequestsResponse)(nil), // 14: joule.v1.SignBucketRequestsResponse
+	(*RunFiles)(nil),                   // 14: joule.v1.RunFiles
+	(*SignBucketRequestsResponse)(nil), // 15: joule.v1.SignBucketRequestsResponse
 }
 var file_joule_v1_volume_proto_depIdxs = []int32{
 	2,  // 0: joule.v1.Volume.snapshots:type_name -> joule.v1.VolumeSnapshot
@@ -952,26 +1019,29 @@ var file_joule_v1_volume_proto_depIdxs = []int32{
 	12, // 3: joule.v1.TransferTaskVolumeRequest.auth:type_name -> joule.v1.HostAuth
 	0,  // 4: joule.v1.VolumeStep.action:type_name -> joule.v1.VolumeAction
 	13, // 5: joule.v1.VolumeStep.requests:type_name -> joule.v1.BucketRequest
-	2,  // 6: joule.v1.VolumeStepResult.snapshot:type_name -> joule.v1.VolumeSnapshot
-	2,  // 7: joule.v1.VolumeStepResult.base:type_name -> joule.v1.VolumeSnapshot
-	14, // 8: joule.v1.VolumeStepResult.signed:type_name -> joule.v1.SignBucketRequestsResponse
-	3,  // 9: joule.v1.VolumeService.ListVolumes:input_type -> joule.v1.ListVolumesRequest
-	5,  // 10: joule.v1.VolumeService.RollBackVolume:input_type -> joule.v1.RollBackVolumeRequest
-	6,  // 11: joule.v1.VolumeService.LimitVolume:input_type -> joule.v1.LimitVolumeRequest
-	7,  // 12: joule.v1.VolumeService.RemoveVolume:input_type -> joule.v1.RemoveVolumeRequest
-	8,  // 13: joule.v1.VolumeService.TransferVolume:input_type -> joule.v1.TransferVolumeRequest
-	9,  // 14: joule.v1.VolumeService.TransferTaskVolume:input_type -> joule.v1.TransferTaskVolumeRequest
-	4,  // 15: joule.v1.VolumeService.ListVolumes:output_type -> joule.v1.ListVolumesResponse
-	2,  // 16: joule.v1.VolumeService.RollBackVolume:output_type -> joule.v1.VolumeSnapshot
-	1,  // 17: joule.v1.VolumeService.LimitVolume:output_type -> joule.v1.Volume
-	1,  // 18: joule.v1.VolumeService.RemoveVolume:output_type -> joule.v1.Volume
-	11, // 19: joule.v1.VolumeService.TransferVolume:output_type -> joule.v1.VolumeStepResult
-	11, // 20: joule.v1.VolumeService.TransferTaskVolume:output_type -> joule.v1.VolumeStepResult
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 6: joule.v1.VolumeStep.commits:type_name -> joule.v1.VolumeStep
+	14, // 7: joule.v1.VolumeStep.files:type_name -> joule.v1.RunFiles
+	2,  // 8: joule.v1.VolumeStepResult.snapshot:type_name -> joule.v1.VolumeSnapshot
+	2,  // 9: joule.v1.VolumeStepResult.base:type_name -> joule.v1.VolumeSnapshot
+	15, // 10: joule.v1.VolumeStepResult.signed:type_name -> joule.v1.SignBucketRequestsResponse
+	2,  // 11: joule.v1.VolumeStepResult.committed:type_name -> joule.v1.VolumeSnapshot
+	3,  // 12: joule.v1.VolumeService.ListVolumes:input_type -> joule.v1.ListVolumesRequest
+	5,  // 13: joule.v1.VolumeService.RollBackVolume:input_type -> joule.v1.RollBackVolumeRequest
+	6,  // 14: joule.v1.VolumeService.LimitVolume:input_type -> joule.v1.LimitVolumeRequest
+	7,  // 15: joule.v1.VolumeService.RemoveVolume:input_type -> joule.v1.RemoveVolumeRequest
+	8,  // 16: joule.v1.VolumeService.TransferVolume:input_type -> joule.v1.TransferVolumeRequest
+	9,  // 17: joule.v1.VolumeService.TransferTaskVolume:input_type -> joule.v1.TransferTaskVolumeRequest
+	4,  // 18: joule.v1.VolumeService.ListVolumes:output_type -> joule.v1.ListVolumesResponse
+	2,  // 19: joule.v1.VolumeService.RollBackVolume:output_type -> joule.v1.VolumeSnapshot
+	1,  // 20: joule.v1.VolumeService.LimitVolume:output_type -> joule.v1.Volume
+	1,  // 21: joule.v1.VolumeService.RemoveVolume:output_type -> joule.v1.Volume
+	11, // 22: joule.v1.VolumeService.TransferVolume:output_type -> joule.v1.VolumeStepResult
+	11, // 23: joule.v1.VolumeService.TransferTaskVolume:output_type -> joule.v1.VolumeStepResult
+	18, // [18:24] is the sub-list for method output_type
+	12, // [12:18] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_volume_proto_init() }
@@ -981,6 +1051,7 @@ func file_joule_v1_volume_proto_init() {
 	}
 	file_joule_v1_app_proto_init()
 	file_joule_v1_host_proto_init()
+	file_joule_v1_run_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
