@@ -25,6 +25,8 @@ type Copy struct {
 	Stamp func(name string, info fs.FileInfo) uint64
 	// IsOwn says that the directory is for the volume alone, as in a task. Restore then removes other files, and makes every link.
 	IsOwn bool
+	// IsDoubtful names further entries of such a directory that Restore must not reuse. It may be nil.
+	IsDoubtful func(fs.FileInfo) bool
 
 	// Names are the entries that the last Restore has put into Dir.
 	Names []string
@@ -69,7 +71,7 @@ func (c *Copy) walk(visit func(Entry, fs.FileInfo) error) error {
 			return filepath.SkipDir
 		case isSkipped:
 			return nil
-		case err != nil, info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0:
+		case err != nil, isSpecial(info):
 			return err
 		}
 		e := Entry{Name: name, Mode: storedMode(info.Mode()), ModTime: info.ModTime().UnixNano(), Stamp: c.stampOf(name, info)}
@@ -83,6 +85,9 @@ func (c *Copy) walk(visit func(Entry, fs.FileInfo) error) error {
 		return visit(e, info)
 	})
 }
+
+// isSpecial reports whether an entry is a socket, pipe or device.
+func isSpecial(info fs.FileInfo) bool { return info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 }
 
 func (c *Copy) stampOf(name string, info fs.FileInfo) uint64 {
 	if c.Stamp == nil {
@@ -108,13 +113,17 @@ func (c *Copy) IsUnchanged() bool {
 }
 
 // read returns the hashes and lengths of a file's pieces, and shows each piece to visit.
-func (c *Copy) read(name string, size int64, visit func(Hash, []byte) error) (pieces []Piece, _ error) {
+func (c *Copy) read(name string, size int64, visit func(Hash, []byte) error) ([]Piece, error) {
 	f, err := os.Open(c.path(name))
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	err = cut(io.LimitReader(f, size), c.buffer, func(data []byte) error {
+	return c.piecesOf(io.LimitReader(f, size), visit)
+}
+
+func (c *Copy) piecesOf(file io.Reader, visit func(Hash, []byte) error) (pieces []Piece, _ error) {
+	err := cut(file, c.buffer, func(data []byte) error {
 		hash := Hash(blake3.Sum256(data))
 		pieces = append(pieces, Piece{hash, Range{Length: uint32(len(data))}})
 		return visit(hash, data)

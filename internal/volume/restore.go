@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -40,14 +39,15 @@ func ReadRestoreRequest(in io.Reader) (*Manifest, error) {
 
 // Restored is the result of Restore.
 type Restored struct {
-	Checked *Manifest // for Trust; a file is left out if the bucket's copy of it wasn't checked
+	Checked *Manifest // for Trust, if the directory is the volume's own
 	Refused []string  // links that could lead out of the directory
 }
 
 // place is where the directory has a piece.
 type place struct {
-	file   string
-	offset int64
+	file    string
+	offset  int64
+	isLoose bool // the file has only this piece, and is removed after its first use
 }
 
 type restore struct {
@@ -60,7 +60,7 @@ type restore struct {
 }
 
 // Restore makes the directory's files those of a manifest. It asks only for the pieces that the directory lacks, checks
-// every piece, and changes nothing before all have arrived. It never writes outside the directory.
+// every piece, and changes nothing in a user's directory before all have arrived. It never writes outside the directory.
 func (c *Copy) Restore(m *Manifest, in io.Reader, out io.Writer) (_ Restored, err error) {
 	c.prepare()
 	r := &restore{Copy: c, stage: stagePrefix + rand.Text(), present: map[string]Entry{}, places: map[Hash]place{}}
@@ -73,7 +73,12 @@ func (c *Copy) Restore(m *Manifest, in io.Reader, out io.Writer) (_ Restored, er
 		return Restored{}, err
 	}
 	defer func() { err = errors.Join(err, r.root.RemoveAll(r.stage), r.root.Close()) }()
-	for _, step := range []func() error{r.unlock, r.makeStage, r.survey, func() error { return r.fetch(in, out) }, r.removeOthers, r.install} {
+	fetch := func() error { return r.fetch(in, out) }
+	steps := []func() error{r.makeStage, r.survey, fetch, r.install}
+	if c.IsOwn {
+		steps = []func() error{r.discardDoubtful, r.makeStage, r.survey, r.makeRoom, fetch, r.install}
+	}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return Restored{}, err
 		}
@@ -109,34 +114,7 @@ func isInner(target string) bool {
 	return filepath.IsLocal(target) && !slices.Contains(strings.Split(filepath.ToSlash(target), "/"), "..")
 }
 
-// unlock gives the owner back the permissions that a task has taken away, as Go does in its module cache.
-func (r *restore) unlock() error {
-	if !r.IsOwn {
-		return nil
-	}
-	return fs.WalkDir(r.root.FS(), ".", func(name string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.IsDir() && !entry.Type().IsRegular() {
-			return err
-		}
-		info, err := entry.Info()
-		if err == nil && storedMode(info.Mode()).Perm() != info.Mode().Perm() {
-			_ = r.root.Chmod(name, storedMode(info.Mode()).Perm()) // a later step reports what it can't change
-		}
-		return err
-	})
-}
-
-func (r *restore) makeStage() error {
-	if r.IsOwn {
-		abandoned, _ := fs.Glob(r.root.FS(), stagePrefix+"*") // the pattern is valid
-		for _, stage := range abandoned {
-			if err := r.root.RemoveAll(stage); err != nil {
-				return err
-			}
-		}
-	}
-	return r.root.Mkdir(r.stage, 0o700)
-}
+func (r *restore) makeStage() error { return r.root.Mkdir(r.stage, 0o700) }
 
 // survey finds the pieces that the directory has. In a user's directory, it reads only the files that it would replace.
 func (r *restore) survey() error {
@@ -155,13 +133,17 @@ func (r *restore) survey() error {
 			e.Pieces, err = r.read(e.Name, info.Size(), func(Hash, []byte) error { return nil })
 		}
 		r.present[e.Name] = e
-		var offset int64
-		for _, p := range e.Pieces {
-			r.places[p.Hash] = place{e.Name, offset}
-			offset += int64(p.Length)
-		}
+		r.addPlaces(e)
 		return err
 	})
+}
+
+func (r *restore) addPlaces(e Entry) {
+	var offset int64
+	for _, p := range e.Pieces {
+		r.places[p.Hash] = place{file: e.Name, offset: offset}
+		offset += int64(p.Length)
+	}
 }
 
 // has reports whether the directory had an entry with the same content.
@@ -240,8 +222,12 @@ func (r *restore) stageFile(name string, e Entry, data io.Reader) (err error) {
 			return err
 		}
 		if !isHere {
-			r.places[p.Hash], r.stored[p.Hash] = place{name, offset}, p.Range
+			r.stored[p.Hash] = p.Range
 		}
+		if from.isLoose {
+			_ = r.root.Remove(from.file) // otherwise it goes with the stage
+		}
+		r.places[p.Hash] = place{file: name, offset: offset}
 		offset += int64(p.Length)
 	}
 	return nil
@@ -254,26 +240,6 @@ func (r *restore) readAt(from place, piece []byte) error {
 	}
 	_, err = f.ReadAt(piece, from.offset)
 	return errors.Join(err, f.Close())
-}
-
-// removeOthers removes what the snapshot lacks, or has with another type.
-func (r *restore) removeOthers() error {
-	if !r.IsOwn {
-		return nil
-	}
-	types := map[string]fs.FileMode{}
-	for _, e := range r.entries {
-		types[e.Name] = e.Mode.Type()
-	}
-	for _, name := range slices.Backward(slices.Sorted(maps.Keys(r.present))) { // files before their directory
-		if wanted, isWanted := types[name]; isWanted && wanted == r.present[name].Mode.Type() {
-			continue
-		}
-		if err := r.root.RemoveAll(name); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // install moves the staged files to their names, and then sets modes and times.
@@ -312,7 +278,7 @@ func (r *restore) install() error {
 // describe returns the entries with their stamps, and the places at which their pieces were checked.
 func (r *restore) describe() (*Manifest, error) {
 	checked := &Manifest{}
-	if r.Stamp == nil {
+	if r.Stamp == nil || !r.IsOwn {
 		return checked, nil
 	}
 	for _, e := range r.entries {
@@ -324,9 +290,7 @@ func (r *restore) describe() (*Manifest, error) {
 		for i, p := range e.Pieces {
 			e.Pieces[i].Range = r.stored[p.Hash]
 		}
-		if !slices.ContainsFunc(e.Pieces, func(p Piece) bool { return !p.IsValid() }) {
-			checked.Entries = append(checked.Entries, e)
-		}
+		checked.Entries = append(checked.Entries, e)
 	}
 	return checked, nil
 }

@@ -168,7 +168,7 @@ func TestHostileManifestsAreRefused(t *testing.T) {
 	}
 }
 
-// A host that has a file doesn't read the bucket's copy of it, so it must not vouch for that copy.
+// A host that has a file must not vouch for the bucket's copy of it without reading that copy.
 func TestOnlyDownloadedPiecesCountAsChecked(t *testing.T) {
 	dir := t.TempDir()
 	testkit.WriteFile(t, dir+"/had", "good")
@@ -177,11 +177,8 @@ func TestOnlyDownloadedPiecesCountAsChecked(t *testing.T) {
 		{Name: "had", Mode: 0o644, Pieces: []Piece{{blake3.Sum256([]byte("good")), Range{forged, 0, 4}}}},
 		{Name: "new", Mode: 0o644, Pieces: []Piece{{blake3.Sum256([]byte("new")), Range{forged, 4, 3}}}}}}
 	stamp := func(string, fs.FileInfo) uint64 { return 1 }
-	restored := testkit.Must(restoreIn(&Copy{Dir: dir, IsOwn: true, Stamp: stamp}, m, map[Object][]byte{forged: []byte("evilnew")}))
-	c := &Copy{Dir: dir, Stamp: stamp}
-	c.Trust(restored.Checked)
-	next := testkit.Must(testkit.Must(c.BeginUpload(bytes.NewReader(UploadRequest(10, m.Summary().Packs)), io.Discard)).Finish())
-	if had, fetched := next.Entries[0].Pieces[0].Pack, next.Entries[1].Pieces[0].Pack; had.Upload != 10 || fetched != forged {
-		t.Errorf("got %v and %v, want a new pack only for the file that wasn't checked", had, fetched)
+	_, err := restoreIn(&Copy{Dir: dir, IsOwn: true, Stamp: stamp}, m, map[Object][]byte{forged: []byte("evilnew")})
+	if !errors.Is(err, ErrDamaged) {
+		t.Errorf("got %v, want what a host without the file gets", err)
 	}
 }
