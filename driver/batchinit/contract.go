@@ -61,6 +61,10 @@ const (
 	SaveVolume    = "save-volume"
 )
 
+// SaveVolumes is SaveVolume for a list of VolumeRequests, at one moment. A volume.Outcome ends its output. Inits of
+// release 0.6 don't know it.
+const SaveVolumes = "save-volumes"
+
 // The verbs of hosts with driver.joule.input_fallback.
 const (
 	WantInput  = "want-input"  // from hostd, before Loaded: the client must send /in
@@ -113,6 +117,10 @@ type Config struct {
 	VolumesEvery time.Duration `json:"volumes_every_ns,omitempty"` // between snapshots
 	// ClientHasInput says that `joule run` can send the files of the volume at /in, if the bucket fails.
 	ClientHasInput bool `json:"client_has_input,omitempty"`
+
+	// Hosts of release 0.6 ignore these two mounts of the mode volume.Results. The job's metadata names them too.
+	ResumeVolume string `json:"resume_volume,omitempty"` // has a checkpoint from a bucket, at the same moment as the writable volumes
+	RescueVolume string `json:"rescue_volume,omitempty"` // gets the results that `joule run` hasn't fetched
 }
 
 // Mounts returns the task's volumes and caches. hostd starts no task whose list is malformed.
@@ -128,5 +136,5 @@ func (c Config) UsesBuckets() bool {
 
 // StoresInBucket reports whether hostd has files to copy after the command's end.
 func (c Config) StoresInBucket() bool {
-	return c.BucketOut || c.CheckpointEvery > 0 || c.Mounts().AnySaved()
+	return c.BucketOut || c.CheckpointEvery > 0 || c.Mounts().AnySaved() || c.RescueVolume != ""
 }

@@ -65,6 +65,8 @@ func serveRun(verb, argument string) error {
 		if skipped != "" {
 			err = serveRun(Say, "the previous checkpoint stays: "+skipped)
 		}
+	case SaveVolumes:
+		err = taskFiles().SaveVolumes(argument, os.Stdin, io.MultiWriter(os.Stdout, reporter))
 	case Names:
 		_, err = dirstream.Survey(argument, printName)
 	case Fingerprint:

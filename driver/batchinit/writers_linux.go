@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"maps"
 	"os"
 	"path"
@@ -43,6 +44,8 @@ type history struct {
 	OpenSince   map[string]time.Time
 	Overwritten map[string]bool // while an earlier copy was sent
 	OutDue      time.Time
+	// WasOverwritten says that the last snapshots failed for that reason, so the next ones hold no file open.
+	WasOverwritten bool
 }
 
 type copiedFile struct {
@@ -138,21 +141,32 @@ func (f Files) waitFor(h *history, name string) time.Duration {
 // openForWriting returns the files that a process may be writing. It leaves out those that are open for
 // appending, and databases, which recover from an interruption.
 func (f Files) openForWriting(withOut bool) (names []string) {
-	for _, p := range descendants(f.Init) {
-		descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid)) // it may have ended
-		for _, d := range descriptors {
-			target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", p.pid, d.Name()))
-			name, _ := strings.CutPrefix(target, f.Root)
-			isCopied := strings.HasPrefix(name, CheckpointDir+"/") || withOut && strings.HasPrefix(name, OutDir+"/")
-			if !isCopied || !overwrites(openFlags(p.pid, d.Name())) {
-				continue
-			}
-			if info, err := os.Stat(target); err == nil && info.Mode().IsRegular() && !isDatabase(target) {
-				names = append(names, name)
-			}
+	for name, flags := range f.openFiles() {
+		isCopied := isInCheckpoint(name) || withOut && strings.HasPrefix(name, OutDir+"/")
+		if !isCopied || !overwrites(flags) {
+			continue
+		}
+		if info, err := os.Stat(f.Root + name); err == nil && info.Mode().IsRegular() && !isDatabase(f.Root+name) {
+			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// openFiles yields the path in the task and the flags of each file that the command has open.
+func (f Files) openFiles() iter.Seq2[string, int] {
+	return func(yield func(string, int) bool) {
+		for _, p := range descendants(f.Init) {
+			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid)) // it may have ended
+			for _, d := range descriptors {
+				target, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", p.pid, d.Name()))
+				name := strings.TrimPrefix(target, f.Root)
+				if path.IsAbs(name) && !yield(name, openFlags(p.pid, d.Name())) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // overwrites includes files that are open for reading too, as Python's zipfile and HDF5 open those that they create.

@@ -47,6 +47,9 @@ func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
 	if req.Env["NOMAD_META_joule_retries"] != "" { // `joule retry` has detached the run
 		config.ClientHasInput = false
 	}
+	request := func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
+		return container.Stream(ctx, p.Spec(), []string{batchinit.Program, batchinit.Flag, verb, argument}, in, out)
+	}
 	run := &transfer.Run{
 		ID:          req.Env["NOMAD_META_joule_run"],
 		Config:      config,
@@ -59,8 +62,18 @@ func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
 			_, err := os.Lstat(filepath.Join(req.LocalDir, batchinit.EndedFile))
 			return err == nil
 		},
-		Request: func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
-			return container.Stream(ctx, p.Spec(), []string{batchinit.Program, batchinit.Flag, verb, argument}, in, out)
+		Request: request,
+		Converse: func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
+			input, w, err := os.Pipe() // with a file as its input, a process's end doesn't wait for the input's end
+			if err != nil {
+				return err
+			}
+			defer func() { _ = input.Close() }()
+			go func() {
+				_, _ = io.Copy(w, in) // the request reports input that it lacks
+				_ = w.Close()
+			}()
+			return request(ctx, verb, argument, input, out)
 		},
 		Sign: func(ctx context.Context, requests []byte) (*joulev1.SignBucketRequestsResponse, error) {
 			return t.d.sessions.SignBucketRequests(ctx, t.lease(), requests)

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	stallMax               = 2 * time.Minute // without a byte in either direction
+	stallMax               = 2 * time.Minute  // without a byte in either direction
+	silenceMin             = 40 * time.Second // before Link.Delayed is told of it
 	backoffMin, backoffMax = 200 * time.Millisecond, 15 * time.Second
 )
 
@@ -38,6 +39,11 @@ type Link struct {
 	Transport func(roots *x509.CertPool) http.RoundTripper
 	Bandwidth Bandwidth
 	Patience  time.Duration // how long a failing request is repeated
+	// RepeatsRefusals is for a bucket whose operator may still fix its key or its policy.
+	RepeatsRefusals bool
+	// Delayed is told again and again of a request that has failed or been silent since some time. The cause is nil
+	// once that request succeeds. Delayed may be nil.
+	Delayed func(since time.Time, cause error)
 }
 
 // Client sends requests that the servers have signed.
@@ -145,7 +151,10 @@ func (c *Client) Do(ctx context.Context, call Call) error {
 	var failingSince time.Time
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
 		err := c.Try(ctx, call)
-		if err == nil || IsFinal(err) || errors.Is(err, ErrUploadGone) {
+		if !failingSince.IsZero() && c.Delayed != nil {
+			c.Delayed(failingSince, err)
+		}
+		if err == nil || !c.repeats(err) {
 			return err
 		}
 		if failingSince.IsZero() {
@@ -162,14 +171,39 @@ func (c *Client) Do(ctx context.Context, call Call) error {
 	}
 }
 
+func (c *Client) repeats(err error) bool {
+	if c.RepeatsRefusals && errors.As(err, new(*bucket.Refusal)) {
+		return true
+	}
+	return !IsFinal(err) && !errors.Is(err, ErrUploadGone)
+}
+
+// watchSilence calls Delayed whenever the returned timer runs out, until ctx ends.
+func (c *Client) watchSilence(ctx context.Context) *time.Timer {
+	silence := time.NewTimer(silenceMin)
+	go func() {
+		for c.Delayed != nil {
+			select {
+			case <-silence.C:
+				silence.Reset(silenceMin)
+				c.Delayed(time.Now().Add(-silenceMin), errors.New("the bucket or the servers don't answer"))
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return silence
+}
+
 // Try makes a call once.
 func (c *Client) Try(ctx context.Context, call Call) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silence := c.watchSilence(ctx)
 	s, err := c.sign(ctx, call.Request)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	watchdog := time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("no data was transferred for %v", stallMax)) })
 	defer watchdog.Stop()
 
@@ -185,7 +219,7 @@ func (c *Client) Try(ctx context.Context, call Call) error {
 		req.Header.Set("Content-MD5", bucket.ContentMD5(call.Body))
 	}
 	if len(call.Body) > 0 {
-		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.Body)), ctx, c.Bandwidth.up, watchdog}, int64(len(call.Body))
+		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.Body)), ctx, c.Bandwidth.up, watchdog, silence}, int64(len(call.Body))
 	}
 	resp, err := s.transport.RoundTrip(req) // follows no redirect
 	if errors.Is(err, fs.ErrPermission) || errors.As(err, new(*tls.CertificateVerificationError)) {
@@ -195,7 +229,7 @@ func (c *Client) Try(ctx context.Context, call Call) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	resp.Body = watched{resp.Body, ctx, c.Bandwidth.down, watchdog}
+	resp.Body = watched{resp.Body, ctx, c.Bandwidth.down, watchdog, silence}
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		return refusalOf(resp)
 	}
@@ -213,16 +247,18 @@ func NewBandwidth(bytes int64) Bandwidth {
 	return Bandwidth{rate.NewLimiter(rate.Limit(bytes), BurstBytes), rate.NewLimiter(rate.Limit(bytes), BurstBytes)}
 }
 
-// watched keeps a body within a limit, and resets a timer at each read.
+// watched keeps a body within a limit, and resets two timers at each read.
 type watched struct {
 	io.ReadCloser
 	ctx      context.Context
 	limit    *rate.Limiter // nil: none
 	watchdog *time.Timer
+	silence  *time.Timer
 }
 
 func (w watched) Read(p []byte) (int, error) {
 	w.watchdog.Reset(stallMax)
+	w.silence.Reset(silenceMin)
 	if w.limit == nil {
 		return w.ReadCloser.Read(p)
 	}

@@ -16,11 +16,14 @@ import (
 	"unicode/utf8"
 )
 
-// Meta is the key of a job's metadata that has its Mounts as text. The servers grant a host nothing else.
+// Meta is the key of a job's metadata that has its Mounts as text. The servers grant a host only these and RescueMeta.
 const Meta = "joule_volumes"
 
+// RescueMeta is the key with one more Mount, which gets the results that an attached client hasn't fetched.
+const RescueMeta = "joule_rescue_volume"
+
 // MountsMax is the most that one task may have.
-const MountsMax = 16
+const MountsMax = 17
 
 // Mode says what a task does with a mount.
 type Mode string

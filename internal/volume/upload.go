@@ -3,14 +3,13 @@ package volume
 import (
 	"crypto/md5"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
-	"path"
 	"slices"
-	"time"
 )
 
 // wasteMin is how much of a pack must be unused before its other pieces move to a new one, which frees the old one.
@@ -20,6 +19,20 @@ const wasteMin = 1 << 20
 type ObjectHeader struct {
 	Object
 	IsManifest bool
+}
+
+// Outcome ends a stream with the objects of several uploads. It follows an empty ObjectHeader, in JSON.
+type Outcome struct {
+	Skipped  string // why the files aren't fit for snapshots now; the stream then has no manifest
+	Salvaged string // why no command may resume from the snapshots
+}
+
+// Write ends the stream.
+func (o Outcome) Write(out io.Writer) error {
+	if err := binary.Write(out, binary.BigEndian, ObjectHeader{}); err != nil {
+		return err
+	}
+	return json.NewEncoder(out).Encode(o)
 }
 
 // uploadHeader begins the request for an upload. The Packs of its base snapshot follow.
@@ -63,43 +76,35 @@ func (c *Copy) BeginUpload(request io.Reader, out io.Writer) (*Upload, error) {
 	return &Upload{Copy: c, Out: out, number: h.Number}, nil
 }
 
-// SendAhead sends the files that haven't changed for a while, so that Finish has less to do while their writers are
-// paused. It stops at the first file that vanishes.
-func (u *Upload) SendAhead(quiet time.Duration) error {
+// SendAhead sends the chosen files, so that Capture has less to do while their writers are paused. It stops at the first
+// file that vanishes.
+func (u *Upload) SendAhead(isChosen func(fs.FileInfo) bool) error {
 	err := u.walk(func(e Entry, info fs.FileInfo) error {
-		if e.Stamp == 0 || time.Since(info.ModTime()).Abs() < quiet {
+		if e.Stamp == 0 || !u.mustRead(e) || !isChosen(info) {
 			return nil
 		}
 		_, err := u.send(e, info)
 		return err
 	})
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	return err
+	return u.closePack()
 }
 
-// Finish sends the remaining pieces and the manifest.
+// Finish sends the remaining pieces and the manifest of a directory that doesn't change meanwhile.
 func (u *Upload) Finish() (*Manifest, error) {
-	m := &Manifest{}
-	if u.Under != "" {
-		m.Entries = []Entry{{Name: u.Under, Mode: fs.ModeDir | fs.ModePerm}}
-	}
-	var used budget
-	err := u.walk(func(e Entry, info fs.FileInfo) error {
-		e, err := u.send(e, info)
-		if err != nil {
-			return err
-		}
-		e.Name = path.Join(u.Under, e.Name)
-		m.Entries = append(m.Entries, e)
-		return used.add(int64(len(e.Pieces)), int64(len(e.Name)+len(e.Link)))
-	})
+	c, err := u.Capture(nil)
 	if err != nil {
 		return nil, err
 	}
-	if err := u.flush(); err != nil {
-		return nil, err
+	return c.Finish()
+}
+
+// sendManifest fills in where the pieces are stored, and ends the stream.
+func (u *Upload) sendManifest(m *Manifest) error {
+	if err := u.closePack(); err != nil {
+		return err
 	}
 	for _, e := range m.Entries {
 		for i, p := range e.Pieces {
@@ -108,10 +113,16 @@ func (u *Upload) Finish() (*Manifest, error) {
 	}
 	stored := m.Encode(false)
 	if len(stored) > ManifestBytesMax {
-		return nil, errTooLarge
+		return errTooLarge
 	}
-	_, err = u.writeObject(stored, true)
-	return m, err
+	_, err := u.writeObject(stored, true)
+	return err
+}
+
+// mustRead reports whether an entry is a file that has changed, or of which the bucket lacks a piece.
+func (u *Upload) mustRead(e Entry) bool {
+	isMissing := func(p Piece) bool { return u.stored[p.Hash].Length == 0 }
+	return e.Mode.IsRegular() && (!u.isSeen(e) || slices.ContainsFunc(u.seen[e.Name].Pieces, isMissing))
 }
 
 // send returns an entry with its pieces, and sends those that the bucket lacks.
@@ -119,9 +130,8 @@ func (u *Upload) send(e Entry, info fs.FileInfo) (_ Entry, err error) {
 	if !e.Mode.IsRegular() {
 		return e, nil
 	}
-	isMissing := func(p Piece) bool { return u.stored[p.Hash].Length == 0 }
-	e.Pieces = u.seen[e.Name].Pieces
-	if u.isSeen(e) && !slices.ContainsFunc(e.Pieces, isMissing) {
+	if !u.mustRead(e) {
+		e.Pieces = u.seen[e.Name].Pieces
 		return e, nil
 	}
 	e.Pieces, err = u.read(e.Name, info.Size(), u.addPiece)
@@ -146,6 +156,13 @@ func (u *Upload) addPiece(hash Hash, data []byte) error {
 	u.stored[hash] = Range{Offset: uint32(len(u.pack)), Length: uint32(len(data))} // flush adds the pack
 	u.pack, u.packed = append(u.pack, data...), append(u.packed, hash)
 	return nil
+}
+
+// closePack also frees the pack's memory, because a task may have many uploads at once.
+func (u *Upload) closePack() error {
+	err := u.flush()
+	u.pack = nil
+	return err
 }
 
 func (u *Upload) flush() error {

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
@@ -41,7 +42,7 @@ func (r *Run) restoreCheckpoint(ctx context.Context) error {
 	if r.state.Checkpoint != "" { // an earlier hostd has done it
 		return nil
 	}
-	if err := r.checkCheckpointsWritable(ctx); err != nil {
+	if err := r.checkCheckpointsWritable(ctx); err != nil || r.resumesFromVolume() {
 		return err
 	}
 	newest, savedOuts, err := r.newestCheckpoints(ctx)
@@ -210,9 +211,13 @@ func (r *Run) saveCheckpoint(ctx context.Context, request batchinit.SaveRequest)
 		},
 		StoreCheckpoint: func(archive io.Reader) error { return r.uploadArchive(ctx, ownCheckpoint, archive) },
 	}
+	began := time.Now()
 	answer, err := receiver.Save(ctx, request)
 	if err != nil {
 		return answer, err
+	}
+	if answer.HasCheckpoint {
+		r.reporter.savedAt(began)
 	}
 	r.state.Checkpoint, r.state.SavedOut, r.state.Slot = answer.Copy.Checkpoint, answer.Copy.Out, answer.Copy.Slot
 	return answer, r.save()
@@ -235,6 +240,11 @@ func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (e
 	})
 	if err != nil {
 		return err
+	}
+	if o == ownCheckpoint && !r.state.VolumesStored { // no run may find a checkpoint that is ahead of the volumes (rule R1)
+		if err := r.saveVolumes(ctx); err != nil {
+			return err
+		}
 	}
 	if err := r.s3.completeUpload(ctx, o, parts); err != nil {
 		return err

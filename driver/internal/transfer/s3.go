@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -33,7 +34,9 @@ func newClient(ctx context.Context, r *Run) *client {
 		}
 		return r.Sign(ctx, encoded)
 	}
-	return &client{presigned.NewClient(ctx, presigned.Link{Transport: r.Transport, Bandwidth: r.Bandwidth}, sign), r}
+	link := presigned.Link{Transport: r.Transport, Bandwidth: r.Bandwidth,
+		Delayed: func(since time.Time, cause error) { r.reporter.delayed(ctx, "your bucket", since, cause) }}
+	return &client{presigned.NewClient(ctx, link, sign), r}
 }
 
 // object is a key below the prefix of an area.

@@ -47,6 +47,8 @@ type Run struct {
 	Stopping func() bool // the task has got its stop signal
 	// Request makes a request of the task's init.
 	Request func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error
+	// Converse is Request for an input that stays open: it returns as soon as the request has ended.
+	Converse func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error
 	// Sign has a server presign encoded BucketRequests. It waits for a server, so its errors are final.
 	Sign func(ctx context.Context, requests []byte) (*joulev1.SignBucketRequestsResponse, error)
 	// VolumeStep has a server carry out an encoded VolumeStep. It waits for a server too.
@@ -54,9 +56,10 @@ type Run struct {
 	// Transport reaches the bucket. Without roots, it trusts the system's CAs.
 	Transport func(roots *x509.CertPool) http.RoundTripper
 
-	s3      *client
-	state   state
-	volumes []*mounted
+	s3       *client
+	state    state
+	volumes  []*mounted
+	reporter *reporter
 }
 
 // state is what a restarted hostd needs to go on.
@@ -71,23 +74,34 @@ type state struct {
 	Slot             string `json:"slot"`              // of its archive
 	CheckpointUpload string `json:"checkpoint_upload"` // the ID of an archive's unfinished upload
 	UploadSlot       string `json:"upload_slot"`       // of that archive; "": it is the checkpoint's
+
+	// These record last snapshots, after which the volumes may have other writers.
+	VolumesStored bool `json:"volumes_stored"`
+	Rescued       bool `json:"rescued"`
+
+	Files filesState `json:"files"`
 }
 
 // save needs no fsync, because a power failure ends the task too.
-func (r *Run) save() error { return statefile.Put(r.StateFile, &r.state) }
+func (r *Run) save() error {
+	r.state.Files = r.reporter.current()
+	return statefile.Put(r.StateFile, &r.state)
+}
 
 // Do loads the task's files, lets its command start, saves its checkpoints, stores its results, and lets it end. If ctx
 // ends first, another Do with the same StateFile goes on from there.
 func (r *Run) Do(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	r.reporter = &reporter{run: r}
 	r.s3 = newClient(ctx, r)
-	r.mountVolumes()
+	r.volumes = r.mountVolumes(ctx, r.Config.Volumes+","+r.Config.ResumeVolume)
 	err := r.do(ctx)
 	if err == nil || ctx.Err() != nil {
 		return
 	}
 	r.say(ctx, "%v", err)
+	r.reporter.fail(ctx, err)
 	if err := r.tell(ctx, batchinit.Failed); err != nil {
 		r.Log.Warn("can't tell the task that its transfer failed", "error", err)
 	}
@@ -99,13 +113,14 @@ func (r *Run) do(ctx context.Context) error {
 		return err
 	}
 	if saved != nil {
-		r.state = *saved
+		r.state, r.reporter.files = *saved, saved.Files
 	}
 	if !r.state.Loaded {
 		if err := r.load(ctx); err != nil {
 			return err
 		}
 	}
+	r.reporter.loaded(ctx)
 	if err := r.tell(ctx, batchinit.Loaded); err != nil && !r.Ended() { // a short command's end may kill the request
 		return err
 	}
@@ -118,11 +133,17 @@ func (r *Run) do(ctx context.Context) error {
 	if err := r.store(ctx); err != nil {
 		return err
 	}
-	return r.tell(ctx, batchinit.Stored)
+	if err := r.tell(ctx, batchinit.Stored); err != nil { // the task's end may kill the request
+		r.Log.Info("no answer to the last message", "error", err)
+	}
+	return nil
 }
 
 func (r *Run) load(ctx context.Context) error {
 	r.s3.Patience = loadPatience
+	if err := r.loadVolumes(ctx); err != nil {
+		return err
+	}
 	for _, step := range []struct {
 		wanted bool
 		area   string
@@ -139,9 +160,6 @@ func (r *Run) load(ctx context.Context) error {
 			return fmt.Errorf("--%s: %w", step.area, err)
 		}
 	}
-	if err := r.loadVolumes(ctx); err != nil {
-		return err
-	}
 	r.state.Loaded = true
 	return r.save()
 }
@@ -149,25 +167,17 @@ func (r *Run) load(ctx context.Context) error {
 // awaitCommand returns when the command has ended, and saves its checkpoints until then.
 func (r *Run) awaitCommand(ctx context.Context) error {
 	r.s3.Patience = loadPatience
-	every := max(r.Config.CheckpointEvery, time.Second)
-	last, lastVolumes := time.Now(), time.Now()
-	var trouble, said string
-	for !r.Ended() {
-		if trouble != said && trouble != "" { // only now, because the command's end also breaks a copy off
-			r.say(ctx, "no new checkpoint was saved: %s", trouble)
-		}
-		said = trouble
-		if r.Config.CheckpointEvery > 0 && time.Since(last) >= every {
-			answer, err := r.saveCheckpoint(ctx, batchinit.SaveRequest{})
-			trouble = answer.Skipped
-			if err != nil {
+	every := max(r.Config.CheckpointEvery, r.Config.VolumesEvery, time.Second)
+	trouble := ""
+	for last := time.Now(); !r.Ended(); {
+		r.reporter.setTrouble(ctx, trouble) // only now, because the command's end also breaks a copy off
+		r.reporter.sendIfDue(ctx)
+		if time.Since(last) >= every {
+			trouble = ""
+			if err := r.saveRunning(ctx); err != nil {
 				trouble = err.Error()
 			}
 			last = time.Now()
-		}
-		if time.Since(lastVolumes) >= max(r.Config.VolumesEvery, time.Second) && !r.Stopping() {
-			r.saveVolumes(ctx)
-			lastVolumes = time.Now()
 		}
 		if !machine.Sleep(ctx, pollEvery) {
 			return ctx.Err()
@@ -176,19 +186,45 @@ func (r *Run) awaitCommand(ctx context.Context) error {
 	return nil
 }
 
+// saveRunning saves a running command's files. It leaves a failure to the next time.
+func (r *Run) saveRunning(ctx context.Context) error {
+	var checkpointErr, volumesErr error
+	if r.Config.CheckpointEvery > 0 {
+		answer, err := r.saveCheckpoint(ctx, batchinit.SaveRequest{})
+		if err == nil && answer.Skipped != "" {
+			err = errors.New(answer.Skipped)
+		}
+		if err != nil {
+			checkpointErr = fmt.Errorf("no new checkpoint was saved: %w", err)
+		}
+		if err == nil && answer.HasCheckpoint { // the volumes were saved with it
+			return nil
+		}
+	}
+	if !r.Stopping() {
+		volumesErr = r.saveVolumes(ctx)
+	}
+	return errors.Join(checkpointErr, volumesErr, r.save())
+}
+
 // store saves the last checkpoint and the results. The copy of both directories comes first, since a stopped task has little
-// time for both, unless the init postpones it.
+// time for both, unless the init postpones it. Without the volumes, the previous checkpoint stays.
 func (r *Run) store(ctx context.Context) error {
 	r.s3.Patience = storePatience
-	volumesErr := r.storeVolumes(ctx)
-	postponed, checkpointErr := r.saveLastCheckpoint(ctx, batchinit.SaveRequest{ResultsNext: r.hasOut()})
-	var outErr error
+	ended := time.Now()
+	volumesErr := r.storeVolumes(ctx, r.savedVolumes(true), &r.state.VolumesStored)
+	var postponed bool
+	var checkpointErr, outErr error
+	if volumesErr == nil {
+		postponed, checkpointErr = r.saveLastCheckpoint(ctx, batchinit.SaveRequest{ResultsNext: r.hasOut()})
+	}
 	if r.Config.BucketOut {
 		outErr = repeat(ctx, r.storeOutput)
 	}
+	isDelivered, clientErr := r.deliverToClient(ctx)
 	if postponed { // the command has succeeded
 		request := batchinit.SaveRequest{ResultsFetched: r.Config.BucketOut && outErr == nil}
-		if outErr == nil && volumesErr == nil && r.awaitClient(ctx) {
+		if outErr == nil && isDelivered {
 			request.FinishedRun = r.nameInArchive()
 		}
 		_, checkpointErr = r.saveLastCheckpoint(ctx, request)
@@ -199,16 +235,11 @@ func (r *Run) store(ctx context.Context) error {
 	if outErr != nil {
 		outErr = fmt.Errorf("--out: %w", outErr)
 	}
-	return errors.Join(volumesErr, checkpointErr, outErr)
-}
-
-// awaitClient reports whether `joule run` has got the results, if it fetches any.
-func (r *Run) awaitClient(ctx context.Context) bool {
-	if !r.Config.AwaitRelease {
-		return true
+	err := errors.Join(volumesErr, checkpointErr, outErr, clientErr)
+	if err == nil && isDelivered {
+		r.reporter.complete(ctx, ended)
 	}
-	answer, err := r.ask(ctx, batchinit.AwaitFetch, "")
-	return err == nil && answer == "true"
+	return err
 }
 
 func (r *Run) saveLastCheckpoint(ctx context.Context, request batchinit.SaveRequest) (postponed bool, _ error) {
@@ -224,7 +255,7 @@ func (r *Run) saveLastCheckpoint(ctx context.Context, request batchinit.SaveRequ
 		return false, fmt.Errorf("--checkpoint: %w", err)
 	}
 	if answer.Skipped != "" {
-		r.say(ctx, "the previous checkpoint stays: %s", answer.Skipped)
+		r.reporter.leftOut(ctx, "the previous checkpoint stays: "+answer.Skipped)
 	}
 	return answer.Postponed, nil
 }

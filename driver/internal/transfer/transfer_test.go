@@ -54,6 +54,7 @@ type world struct {
 
 	ended, stopping, started atomic.Bool
 	sent, received           atomic.Int64
+	report                   atomic.Pointer[joulev1.RunFiles]
 
 	mu   sync.Mutex
 	said []string // the lines and the last control message
@@ -207,10 +208,17 @@ func (w *world) request(_ context.Context, verb, argument string, in io.Reader, 
 	return err
 }
 
+func (w *world) takeReport(_ context.Context, encoded []byte) (*joulev1.VolumeStepResult, error) {
+	var step joulev1.VolumeStep
+	err := proto.Unmarshal(encoded, &step)
+	w.report.Store(step.Files)
+	return &joulev1.VolumeStepResult{}, err
+}
+
 // hostd returns the transfers as a hostd has them that has just started.
 func (w *world) hostd() *Run {
 	return &Run{ID: w.runID, Config: w.config, StateFile: w.dir + "/state.json", Log: slog.New(slog.DiscardHandler), Ended: w.ended.Load, Stopping: w.stopping.Load,
-		Request: w.request, Sign: w.sign, Transport: func(*x509.CertPool) http.RoundTripper { return w }}
+		Request: w.request, Converse: w.request, VolumeStep: w.takeReport, Sign: w.sign, Transport: func(*x509.CertPool) http.RoundTripper { return w }}
 }
 
 // ends runs the transfers, and checks their last message and that a line has text.

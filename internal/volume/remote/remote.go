@@ -8,10 +8,8 @@ import (
 	"crypto/md5"
 	"encoding/base64"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"time"
 
@@ -38,6 +36,8 @@ type Volume struct {
 	packs  []volume.Pack           // of the manifest that was last read or written
 	listed string                  // the name of that manifest
 	sent   map[volume.Object]bool  // the upload's large objects, which another try needn't send again
+
+	canCommitAll bool // the server that began the upload can
 }
 
 func (v *Volume) step(ctx context.Context, step *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
@@ -65,6 +65,7 @@ func (v *Volume) Begin(ctx context.Context) error {
 		}
 		if !result.Wait {
 			v.Head, v.Base, v.upload, v.sent = result.Snapshot, result.Base, result.Upload, map[volume.Object]bool{}
+			v.canCommitAll = result.CanCommitAll
 			return nil
 		}
 		select {
@@ -196,92 +197,6 @@ func (v *Volume) addRanges(p *presigned.Pipeline, c *presigned.Client, in io.Wri
 			_, err := in.Write(data)
 			return err
 		})
-	}
-}
-
-// Upload makes a snapshot of what a peer sends with volume.Upload, and sets Head. If the peer sends nothing, or
-// Head's files, there is no new snapshot. The upload then stays open, as it does if the peer or the bucket fails.
-func (v *Volume) Upload(ctx context.Context, peer Peer) error {
-	manifest, err := v.sendObjects(ctx, peer)
-	if err != nil || manifest == "" {
-		return err
-	}
-	result, err := v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_COMMIT, Upload: v.upload, Snapshot: v.Base.GetId(), Manifest: manifest})
-	v.upload = 0
-	if err == nil {
-		v.Head = result.Snapshot
-	}
-	return err
-}
-
-// sendObjects returns the name of the new manifest, or "".
-func (v *Volume) sendObjects(ctx context.Context, peer Peer) (manifest string, _ error) {
-	if v.Base == nil {
-		v.packs, v.listed = nil, ""
-	}
-	if v.listed != v.Base.GetManifest() {
-		if _, err := v.Manifest(ctx, v.Base); err != nil {
-			return "", err
-		}
-	}
-	err := converse(ctx, peer, func(ctx context.Context, in io.Writer, out io.Reader) error {
-		if _, err := in.Write(volume.UploadRequest(v.upload, v.packs)); err != nil {
-			return err
-		}
-		c := v.client(ctx)
-		return presigned.InParallel(ctx, v.MemoryBytes, func(p *presigned.Pipeline) (err error) {
-			manifest, err = v.addObjects(p, c, out)
-			return err
-		})
-	})
-	return manifest, err
-}
-
-func (v *Volume) addObjects(p *presigned.Pipeline, c *presigned.Client, out io.Reader) (manifest string, _ error) {
-	head, _ := volume.ParseObject(v.Head.GetManifest()) // an empty volume has none
-	sentBefore := maps.Clone(v.sent)
-	for count := 0; ; count++ {
-		var h volume.ObjectHeader
-		err := binary.Read(out, binary.BigEndian, &h)
-		if errors.Is(err, io.EOF) && count == 0 {
-			return "", nil
-		}
-		if err != nil {
-			return "", fmt.Errorf("the snapshot broke off: %w", err)
-		}
-		if h.Size > volume.ManifestBytesMax || h.Size > volume.PackBytesMax && !h.IsManifest {
-			return "", presigned.Finalf("the task sends an object of %d bytes", h.Size)
-		}
-		data, err := p.Buffer(int64(h.Size))
-		if err != nil {
-			return "", err
-		}
-		if _, err := io.ReadFull(out, data); err != nil {
-			return "", err
-		}
-		if h.IsManifest && h.MD5 == head.MD5 {
-			return "", nil
-		}
-		if h.IsManifest {
-			manifest, err = h.String(), v.remember(h.Object, data)
-		}
-		p.Add(data, func() error {
-			if sentBefore[h.Object] {
-				return nil
-			}
-			return put(p.Ctx, c, h.Object, data)
-		}, func() error {
-			if len(data) > volume.PackBytesMax/2 {
-				v.sent[h.Object] = true
-			}
-			if !sentBefore[h.Object] {
-				v.Moved(len(data))
-			}
-			return nil
-		})
-		if h.IsManifest {
-			return manifest, err
-		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/joulecloud/joule/internal/bucket"
@@ -70,7 +71,7 @@ type Store struct {
 	LiveMounts func(context.Context) (map[string][]string, error)
 	Log        *slog.Logger
 
-	locks  sync.Map    // a *sync.Mutex for each catalog, which spares this server's calls the conflicts
+	locks  sync.Map    // a *semaphore.Weighted for each catalog, which spares this server's calls the conflicts
 	probed atomic.Bool // the bucket is known to honour conditions
 
 	guards  atomic.Pointer[bucket.Guards] // nil: the bucket hasn't passed its probe
@@ -92,10 +93,17 @@ type record struct {
 	Snapshots     []*joulev1.VolumeSnapshot `json:"snapshots"`
 	OnlySuppliers []string                  `json:"only_suppliers,omitempty"`
 	Writer        *Task                     `json:"writer,omitempty"`
+	FormerWriters []formerWriter            `json:"former_writers,omitempty"`
 	Uploads       []*upload                 `json:"uploads,omitempty"`
 	StoredBytes   uint64                    `json:"stored_bytes"`          // with all that may still arrive
 	SignedBytes   uint64                    `json:"signed_bytes"`          // only grows
 	UntidyUntil   time.Time                 `json:"untidy_until,omitzero"` // the last moment at which it can gain unused objects
+}
+
+// formerWriter is a task that has released a volume, and the snapshot that was the newest then.
+type formerWriter struct {
+	Task
+	Head uint64 `json:"head"`
 }
 
 // upload is a snapshot in the making. A closed one is kept while its signed requests can still be sent.
@@ -136,9 +144,9 @@ func (c *catalog) storedBytes() (sum uint64) {
 	return sum
 }
 
-// head returns the newest snapshot, or nil.
+// head returns the newest snapshot that isn't salvaged, or nil.
 func (r *record) head() *joulev1.VolumeSnapshot {
-	if len(r.Snapshots) == 0 {
+	if len(r.Snapshots) == 0 || r.Snapshots[len(r.Snapshots)-1].Salvaged {
 		return nil
 	}
 	return r.Snapshots[len(r.Snapshots)-1]
@@ -227,9 +235,11 @@ func (s *Store) update(ctx context.Context, owner string, change func(*catalog) 
 	if err := s.probeConditions(ctx); err != nil {
 		return err
 	}
-	lock, _ := s.locks.LoadOrStore(owner, new(sync.Mutex))
-	lock.(*sync.Mutex).Lock()
-	defer lock.(*sync.Mutex).Unlock()
+	lock, _ := s.locks.LoadOrStore(owner, semaphore.NewWeighted(1))
+	if err := lock.(*semaphore.Weighted).Acquire(ctx, 1); err != nil {
+		return refuse(unavailable, "the region's bucket for volumes is too slow: %v", err)
+	}
+	defer lock.(*semaphore.Weighted).Release(1)
 	for try := 1; try <= conflictTries; try++ {
 		c, condition, err := s.load(ctx, owner)
 		if err != nil {

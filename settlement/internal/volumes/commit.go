@@ -12,45 +12,110 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// commit makes an upload a snapshot. It may be repeated.
-func (st *step) commit(ctx context.Context) error {
-	var summary volume.Summary
-	var arrived map[volume.Object]bool
-	err := st.run(ctx, false, func(_ *catalog, r *record) (err error) {
-		if done, _ := r.snapshot(st.Upload); done != nil && done.Manifest == st.Manifest {
-			st.result.Snapshot = done
-			return nil
+// commitment is an upload that has been checked, and is about to become a snapshot.
+type commitment struct {
+	*step
+	snapshot *joulev1.VolumeSnapshot
+	needed   map[volume.Object]bool
+}
+
+func (st *step) commitOne(ctx context.Context) error {
+	snapshots, err := st.commit(ctx, []*step{st})
+	if err == nil {
+		st.result.Snapshot = snapshots[0]
+	}
+	return err
+}
+
+func (st *step) commitAll(ctx context.Context) (err error) {
+	if st.task == nil || len(st.Commits) > volume.MountsMax {
+		return refuse(invalid, "step.commits: want at most %d, from a task's host; got %d", volume.MountsMax, len(st.Commits))
+	}
+	var steps []*step
+	for _, wanted := range st.Commits {
+		one := &step{VolumeStep: wanted, store: st.store, customer: st.customer, task: st.task}
+		if err := one.checkVolume(); err != nil {
+			return err
 		}
-		summary, arrived, err = st.inspect(ctx, r)
-		return err
+		steps = append(steps, one)
+	}
+	st.result.Committed, err = st.commit(ctx, steps)
+	return err
+}
+
+// commit makes snapshots of all the steps' uploads, or of none (rule R1). It may be repeated.
+func (st *step) commit(ctx context.Context, steps []*step) (snapshots []*joulev1.VolumeSnapshot, _ error) {
+	c, _, err := st.store.load(ctx, ownerOf(st.customer))
+	if err != nil {
+		return nil, err
+	}
+	var commitments []commitment
+	for _, one := range steps {
+		checked, err := one.check(ctx, c, st.Salvaged && st.task != nil)
+		if err != nil {
+			return nil, err
+		}
+		commitments = append(commitments, checked)
+		snapshots = append(snapshots, checked.snapshot)
+	}
+	return snapshots, st.store.update(ctx, ownerOf(st.customer), func(c *catalog) error {
+		for _, checked := range commitments {
+			if err := checked.apply(ctx, c); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
-	if err != nil || st.result.Snapshot != nil {
-		return err
+}
+
+// committed returns the snapshot that an earlier try of the step has made, or nil.
+func (st *step) committed(r *record) *joulev1.VolumeSnapshot {
+	done, _ := r.snapshot(st.Upload)
+	if done.GetManifest() != st.Manifest {
+		return nil
+	}
+	return done
+}
+
+func (st *step) check(ctx context.Context, c *catalog, isSalvaged bool) (commitment, error) {
+	r, err := st.find(c)
+	if err != nil {
+		return commitment{}, err
+	}
+	if done := st.committed(r); done != nil {
+		return commitment{step: st, snapshot: done}, nil
+	}
+	summary, arrived, err := st.inspect(ctx, r)
+	if err != nil {
+		return commitment{}, err
 	}
 	snapshot := &joulev1.VolumeSnapshot{Id: st.Upload, CreatedUnixMs: time.Now().UnixMilli(), Manifest: st.Manifest,
-		Files: summary.Files, Bytes: summary.Bytes, ContentHash: fmt.Sprintf("%.16x", summary.Content[:])}
+		Files: summary.Files, Bytes: summary.Bytes, ContentHash: fmt.Sprintf("%.16x", summary.Content[:]), Salvaged: isSalvaged}
 	if st.task != nil {
 		snapshot.Supplier, snapshot.LeaseId = st.task.Supplier, st.task.Lease
 	}
-	st.result.Snapshot = snapshot
-	return st.run(ctx, true, func(_ *catalog, r *record) error {
-		if done, _ := r.snapshot(st.Upload); done.GetManifest() == st.Manifest { // a write that seemed to fail
-			return nil
-		}
-		u, err := st.ownUpload(r, st.Upload)
-		if err == nil {
-			_, err = r.snapshot(st.Snapshot) // its packs may be gone with it
-		}
-		if err == nil && st.task == nil {
-			err = st.store.dismissWriter(ctx, r)
-		}
-		if err != nil {
-			return err
-		}
-		r.finish(u, st.neededOf(arrived, summary))
-		r.add(snapshot)
-		return nil
-	})
+	return commitment{st, snapshot, st.neededOf(arrived, summary)}, nil
+}
+
+// apply adds the snapshot. A task's upload is open only while that task is the writer, so the snapshot's parent is still the newest.
+func (m commitment) apply(ctx context.Context, c *catalog) error {
+	r, err := m.find(c)
+	if err != nil || m.committed(r) != nil {
+		return err
+	}
+	u, err := m.ownUpload(r, m.Upload)
+	if err == nil {
+		_, err = r.snapshot(m.Snapshot) // its packs may be gone with it
+	}
+	if err == nil && m.task == nil {
+		err = m.store.dismissWriter(ctx, r)
+	}
+	if err != nil {
+		return err
+	}
+	r.finish(u, m.needed)
+	r.add(m.snapshot)
+	return nil
 }
 
 // neededOf leaves out the objects that the clean-up will delete. They count for as long as they can be sent again.

@@ -38,7 +38,7 @@ func (r *record) markUntidy() { r.UntidyUntil = time.Now().Add(lateUploadMax) }
 // lastNeeded returns when a snapshot was last used, or stopped being the newest.
 func (r *record) lastNeeded(i int) time.Time {
 	next := r.Snapshots[min(i+1, len(r.Snapshots)-1)]
-	return time.UnixMilli(max(r.Snapshots[i].UsedUnixMs, next.CreatedUnixMs))
+	return time.UnixMilli(max(r.Snapshots[i].UsedUnixMs, r.Snapshots[i].CreatedUnixMs, next.CreatedUnixMs))
 }
 
 func (r *record) drop(s *joulev1.VolumeSnapshot) {
@@ -52,9 +52,14 @@ func (r *record) remove() {
 	r.markUntidy()
 }
 
-// add makes a snapshot the newest, and drops those beyond the limits.
+// add makes a snapshot the newest, and drops those beyond the limits. A salvaged one goes before the newest, because
+// release 0.6 takes the last one for the newest.
 func (r *record) add(s *joulev1.VolumeSnapshot) {
-	r.Snapshots = append(r.Snapshots, s)
+	place := len(r.Snapshots)
+	if s.Salvaged && r.head() != nil {
+		place--
+	}
+	r.Snapshots = slices.Insert(r.Snapshots, place, s)
 	ofLease := slices.DeleteFunc(slices.Clone(r.Snapshots), func(other *joulev1.VolumeSnapshot) bool {
 		return s.LeaseId == 0 || other.LeaseId != s.LeaseId || other.Supplier != s.Supplier || other.UsedUnixMs != 0
 	})

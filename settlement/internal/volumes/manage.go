@@ -87,6 +87,7 @@ func (s *Store) RollBack(ctx context.Context, customer ledger.Customer, name str
 		}
 		added = proto.CloneOf(earlier)
 		added.Id, added.CreatedUnixMs, added.UsedUnixMs = c.nextNumber(), time.Now().UnixMilli(), 0
+		added.Salvaged = false
 		r.add(added)
 		return nil
 	})

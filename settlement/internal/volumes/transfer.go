@@ -34,6 +34,8 @@ type Task struct {
 	Mounts   volume.Mounts `json:"-"` // of its job
 }
 
+func (t *Task) is(other *Task) bool { return t.Lease == other.Lease && t.Alloc == other.Alloc }
+
 // Standing says whether a task may write.
 type Standing int
 
@@ -62,6 +64,21 @@ func (s *Store) dismissWriter(ctx context.Context, r *record) error {
 	}
 	r.setWriter(nil)
 	return nil
+}
+
+// releaseWriter ends the turn of a writer whose task lives on. It forgets the former writers that are gone.
+func (s *Store) releaseWriter(ctx context.Context, r *record) {
+	r.FormerWriters = slices.DeleteFunc(r.FormerWriters, func(former formerWriter) bool {
+		standing, err := s.Standing(ctx, former.Task)
+		return former.is(r.Writer) || err == nil && standing == Gone
+	})
+	r.FormerWriters = append(r.FormerWriters, formerWriter{*r.Writer, r.head().GetId()})
+	r.setWriter(nil)
+}
+
+// hasChangedAfter reports whether a task has released the volume, and its working copy is older than the newest snapshot (rule R1).
+func (r *record) hasChangedAfter(task *Task) bool {
+	return slices.ContainsFunc(r.FormerWriters, func(former formerWriter) bool { return former.is(task) && former.Head != r.head().GetId() })
 }
 
 // setWriter also closes the uploads of tasks.
@@ -93,22 +110,30 @@ type step struct {
 func (s *Store) Step(ctx context.Context, customer ledger.Customer, task *Task, wanted *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
 	st := &step{wanted, s, customer, task, &joulev1.VolumeStepResult{}}
 	do, isKnown := map[joulev1.VolumeAction]func(context.Context) error{
-		joulev1.VolumeAction_VOLUME_ACTION_READ:   st.read,
-		joulev1.VolumeAction_VOLUME_ACTION_WRITE:  st.write,
-		joulev1.VolumeAction_VOLUME_ACTION_SIGN:   st.sign,
-		joulev1.VolumeAction_VOLUME_ACTION_COMMIT: st.commit,
-		joulev1.VolumeAction_VOLUME_ACTION_CLOSE:  st.close,
+		joulev1.VolumeAction_VOLUME_ACTION_READ:       st.read,
+		joulev1.VolumeAction_VOLUME_ACTION_WRITE:      st.write,
+		joulev1.VolumeAction_VOLUME_ACTION_SIGN:       st.sign,
+		joulev1.VolumeAction_VOLUME_ACTION_COMMIT:     st.commitOne,
+		joulev1.VolumeAction_VOLUME_ACTION_COMMIT_ALL: st.commitAll,
+		joulev1.VolumeAction_VOLUME_ACTION_CLOSE:      st.close,
 	}[wanted.GetAction()]
 	if !isKnown {
 		return nil, refuse(invalid, "step.action: %v is unknown", wanted.GetAction())
 	}
-	if err := checkName(wanted.Volume); err != nil {
+	if err := st.checkVolume(); err != nil {
 		return nil, err
 	}
-	if task != nil && st.mount().Name == "" {
-		return nil, refuse(forbidden, "the job doesn't mount volume %q", wanted.Volume)
-	}
 	return st.result, do(ctx)
+}
+
+func (st *step) checkVolume() error {
+	if err := checkName(st.Volume); err != nil {
+		return err
+	}
+	if st.task != nil && st.mount().Name == "" {
+		return refuse(forbidden, "the job doesn't mount volume %q", st.Volume)
+	}
+	return nil
 }
 
 // mount returns how the task's job names the volume; zero: it doesn't.
@@ -199,6 +224,7 @@ func (st *step) write(ctx context.Context) error {
 			return refuse(conflict, "volume %q has %d unfinished uploads, which is the limit", r.Name, len(r.Uploads))
 		}
 		st.result.Upload, st.result.Snapshot, st.result.Base = c.nextNumber(), r.head(), r.head()
+		st.result.CanCommitAll = true
 		if st.task == nil {
 			st.result.Base = r.newestOfCustomer()
 			markUsed(st.result.Base)
@@ -231,9 +257,12 @@ func (st *step) takeOver(ctx context.Context, r *record) (wait bool, _ error) {
 	if st.task == nil {
 		return false, st.store.dismissWriter(ctx, r)
 	}
-	isWriter := r.Writer != nil && r.Writer.Lease == st.task.Lease && r.Writer.Alloc == st.task.Alloc
+	isWriter := r.Writer != nil && r.Writer.is(st.task)
 	if st.task.Standing == Gone || st.task.Standing == Leaving && !isWriter {
 		return false, refuse(conflict, "the task is being stopped or replaced, so it can't write volume %q", r.Name)
+	}
+	if !isWriter && r.hasChangedAfter(st.task) {
+		return false, refuse(conflict, "volume %q has got a newer snapshot since the task released it", r.Name)
 	}
 	if !isWriter {
 		standing, err := st.store.standingOfWriter(ctx, r)
@@ -337,7 +366,7 @@ func (st *step) close(ctx context.Context) error {
 		}
 		r.closeUploads(func(u *upload) bool { return u.Number == st.Upload && u.Alloc == st.alloc() })
 		if r.Writer != nil && r.Writer.Alloc == st.alloc() {
-			r.setWriter(nil)
+			st.store.releaseWriter(ctx, r)
 		}
 		return nil
 	})

@@ -1,0 +1,256 @@
+package batchinit
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/internal/volume"
+)
+
+const (
+	// quietTime is how long a file must have been left alone to be sent while the command runs.
+	quietTime = 2 * time.Second
+	// savingFile is locked during a save, because a request can outlive the hostd that made it.
+	savingFile = ".joule-saving"
+)
+
+// moment takes snapshots of a task's volumes, /checkpoint and /out as they are at one moment (rule R1).
+type moment struct {
+	Files
+	out           io.Writer
+	history       *history
+	mapped        mappings
+	volumes       []*savedVolume
+	hasCheckpoint bool
+}
+
+// savedVolume is one volume of a moment.
+type savedVolume struct {
+	*workingCopy
+	upload      *volume.Upload
+	capture     *volume.Capture
+	isUnchanged bool // the newest snapshot has its files
+}
+
+// SaveVolumes answers the request of that name.
+func (f Files) SaveVolumes(argument string, in io.Reader, out io.Writer) error {
+	var requests []VolumeRequest
+	if err := json.Unmarshal([]byte(argument), &requests); err != nil {
+		return err
+	}
+	outcome, err := f.saveMoment(requests, in, out)
+	if err != nil {
+		return err
+	}
+	return outcome.Write(out)
+}
+
+// SaveVolume answers the request of that name, which hostd made up to release 0.6. If the files aren't fit for a snapshot, it says why.
+func (f Files) SaveVolume(argument string, in io.Reader, out io.Writer) (skipped string, _ error) {
+	var request VolumeRequest
+	if err := json.Unmarshal([]byte(argument), &request); err != nil {
+		return "", err
+	}
+	if f.whyTorn() != "" && hasCheckpoint(request.Mount) && f.readHistory().hasCheckpoint() {
+		out = io.Discard // that hostd would make a salvaged snapshot the newest
+	}
+	outcome, err := f.saveMoment([]VolumeRequest{request}, in, out)
+	return outcome.Skipped + outcome.Salvaged, err
+}
+
+func hasCheckpoint(m volume.Mount) bool { return m.Mode == volume.Results && m.Path == CheckpointDir }
+
+func isInCheckpoint(path string) bool { return strings.HasPrefix(path, CheckpointDir+"/") }
+
+// hasCheckpoint reports whether the command has started with a checkpoint, or one has been copied since.
+func (h *history) hasCheckpoint() bool {
+	for name := range h.Files {
+		if isInCheckpoint(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// whyTorn returns why the command may have ended within a save, or "".
+func (f Files) whyTorn() string {
+	var end ending
+	f.readJSON(endingFile, &end)
+	return end.Torn
+}
+
+func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer) (outcome volume.Outcome, _ error) {
+	lock, err := os.Create(filepath.Join(f.TaskDir, savingFile))
+	if err != nil {
+		return outcome, err
+	}
+	defer func() { _ = lock.Close() }()
+	looks := time.NewTicker(lookEvery)
+	defer looks.Stop()
+	for errors.Is(unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+		<-looks.C
+	}
+
+	m := &moment{Files: f, out: out, history: f.readHistory(), mapped: f.findMappings()}
+	for _, request := range requests {
+		v := &savedVolume{workingCopy: f.workingCopyOf(request.Mount, &m.mapped)}
+		v.upload, err = v.BeginUpload(in, out)
+		if err != nil {
+			return outcome, err
+		}
+		v.isUnchanged = request.IsCurrent && v.IsUnchanged()
+		m.volumes = append(m.volumes, v)
+		m.hasCheckpoint = m.hasCheckpoint || hasCheckpoint(request.Mount)
+	}
+	if !slices.ContainsFunc(m.volumes, func(v *savedVolume) bool { return !v.isUnchanged }) {
+		return outcome, nil
+	}
+	if requests[0].HasEnded {
+		outcome.Salvaged, err = m.saveEnded()
+		return outcome, err
+	}
+	outcome.Skipped, err = m.saveRunning()
+	overwritten, wasOverwritten := errors.AsType[dirstream.OverwrittenError](err)
+	if wasOverwritten {
+		m.history.Overwritten[overwritten.Name] = true
+		m.history.WasOverwritten = true
+	}
+	return outcome, errors.Join(err, f.writeJSON(historyFile, m.history))
+}
+
+// saveEnded saves what the command has left, except for a checkpoint that may be half written. The other files then
+// don't belong to the previous checkpoint, if there is one, and salvaged says why.
+func (m *moment) saveEnded() (salvaged string, err error) {
+	torn := m.whyTorn()
+	for _, v := range m.volumes {
+		if torn != "" && hasCheckpoint(v.mount) {
+			isOther := v.Skip
+			v.Skip = func(name string) bool { return isOther(name) || isInCheckpoint("/"+name) }
+		}
+		v.capture, err = v.upload.Capture(nil)
+		if err != nil {
+			return "", err
+		}
+	}
+	if m.hasCheckpoint && m.history.hasCheckpoint() {
+		salvaged = torn
+	}
+	return salvaged, m.finish()
+}
+
+// saveRunning pauses the command only to list its files, and to hold or copy those that have changed.
+func (m *moment) saveRunning() (skipped string, _ error) {
+	if err := m.sendAhead(); err != nil {
+		return "", err
+	}
+	h, err := m.newHolder()
+	if err != nil {
+		return "", err
+	}
+	defer h.close()
+	skipped, err = m.capture(h)
+	if skipped != "" || err != nil {
+		return skipped, err
+	}
+	if err := h.sendStaged(m.out); err != nil {
+		return "", err
+	}
+	m.history.WasOverwritten = false
+	return "", m.finish()
+}
+
+// sendAhead sends the volumes' quiet files, which would lengthen the pause. As many large files as can be held open wait,
+// because they may be replaced meanwhile.
+func (m *moment) sendAhead() error {
+	largeFiles := 0
+	isChosen := func(info fs.FileInfo) bool {
+		isLarge := info.Size() > smallFileBytes
+		if isLarge {
+			largeFiles++
+		}
+		isQuiet := time.Since(info.ModTime()).Abs() >= quietTime
+		return isQuiet && (!isLarge || largeFiles > heldFilesMax)
+	}
+	for _, v := range m.volumes {
+		if v.isUnchanged || v.mount.Mode == volume.Results {
+			continue
+		}
+		if err := v.upload.SendAhead(isChosen); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// capture takes all volumes in one pause.
+func (m *moment) capture(h *holder) (skipped string, err error) {
+	pause, skipped := m.pauseWhenFit()
+	defer pause.resume()
+	if skipped != "" {
+		return skipped, nil
+	}
+	m.mapped = m.findMappings()
+	h.findWriters()
+	for _, v := range m.volumes {
+		v.upload.Out = h.staged
+		v.capture, err = v.upload.Capture(func(name string, info fs.FileInfo) (io.Reader, error) { return h.hold(v.workingCopy, name, info) })
+		v.upload.Out = m.out
+		if err != nil {
+			return "", err
+		}
+	}
+	if slices.ContainsFunc(m.volumes, func(v *savedVolume) bool { return !v.capture.IsCurrent() }) {
+		return "", errUnpaused
+	}
+	if m.hasCheckpoint {
+		m.history.Files = m.describeFiles(m.hasOut())
+	}
+	return "", nil
+}
+
+// pauseWhenFit pauses the command, and says why its files aren't fit for a resume. The caller must resume the pause.
+// Volumes without a checkpoint are always fit: they have what a power cut would have left.
+func (m *moment) pauseWhenFit() (_ *pause, skipped string) {
+	if !m.hasCheckpoint {
+		return m.pause(), ""
+	}
+	pause, writing := m.pauseWhenSettled(m.history, m.hasOut(), savePatience)
+	if writing != "" {
+		return pause, writing + " is still open for writing"
+	}
+	if m.Init != 0 && pause.foundNone || m.whyTorn() != "" {
+		return pause, "the command isn't running"
+	}
+	now := history{Files: m.describeFiles(false)}
+	if m.history.hasCheckpoint() && !now.hasCheckpoint() {
+		return pause, CheckpointDir + " has been emptied"
+	}
+	return pause, ""
+}
+
+// finish sends the changed volumes' manifests.
+func (m *moment) finish() error {
+	for _, v := range m.volumes {
+		if v.isUnchanged && v.capture.IsUnchanged {
+			continue
+		}
+		manifest, err := v.capture.Finish()
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(v.stateFile, manifest.Encode(true), 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
