@@ -40,12 +40,23 @@ func (f *follower) startAttempt(ctx context.Context, alloc string) *attempt {
 // doesn't wait.
 func (a *attempt) finish() error {
 	defer a.cancel()
-	if a.running.Err() == nil {
+	isLost := a.running.Err() == nil
+	if isLost {
 		a.cancel()
 	}
 	a.workers.Wait()
+	if a.filesErr != nil && !isLost {
+		a.fetchRescued()
+	}
 	if err := errors.Join(a.logsErr, a.filesErr); err != nil {
 		return &Error{exitIncomplete, err}
 	}
 	return nil
+}
+
+// fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.
+func (a *attempt) fetchRescued() {
+	if a.spec.FetchRescued != nil && a.spec.FetchRescued(a.checkpoint) == nil {
+		a.filesErr = nil
+	}
 }

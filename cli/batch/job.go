@@ -67,6 +67,10 @@ type Spec struct {
 	Mounts     volume.Mounts // an Input mount beside In has the same files, which older hosts get from this machine
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
+	ResumeVolume, RescueVolume string // as in batchinit.Config
+	// FetchRescued fetches the results from RescueVolume. It is given the entries that the local checkpoint has from the task.
+	FetchRescued func(checkpointNames []string) error
+
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known
 }
@@ -160,7 +164,14 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 // hosts of every version.
 func (s *Spec) addInit(job *api.Job, task *api.Task) {
 	config := batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit,
-		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out), Volumes: s.Mounts.String(), ClientHasInput: s.hasInputSnapshot()}
+		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out), Volumes: s.Mounts.String(), ClientHasInput: s.hasInputSnapshot(),
+		ResumeVolume: s.ResumeVolume, RescueVolume: s.RescueVolume}
+	if s.ResumeVolume != "" {
+		job.SetMeta(volume.Meta, config.Volumes+","+s.ResumeVolume)
+	}
+	if s.RescueVolume != "" {
+		job.SetMeta(volume.RescueMeta, s.RescueVolume)
+	}
 	if s.Mounts.AnySaved() {
 		config.VolumesEvery = s.CheckpointEvery
 	}

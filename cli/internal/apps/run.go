@@ -124,8 +124,17 @@ func runJob(in *frame.Invocation) error {
 	if err := provideVolumes(in, &o, serverAnswers); err != nil {
 		return err
 	}
+	afterRun, err := routeResults(in, &o, serverAnswers)
+	if err != nil {
+		return err
+	}
 	o.Nomad, o.Events = in.NomadConfig(), in.Events
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
+	if !o.Detach {
+		if fetchErr := afterRun(exit == 0 && err == nil); fetchErr != nil {
+			err = errors.Join(err, frame.Failf(exitIncomplete, "`joule wait` fetches them again", "the run's files: %v", fetchErr))
+		}
+	}
 	switch {
 	case err != nil:
 		return err

@@ -178,7 +178,11 @@ func listVolumes(vs *volumes, m volume.Mount) error {
 				row("-", "-", "-", "0", "0 B")
 			}
 			for _, s := range v.Snapshots {
-				row(fmt.Sprint(s.Id), render.Moment(s.CreatedUnixMs), writerOf(s), fmt.Sprint(s.Files), render.BytesShown(s.Bytes))
+				id := fmt.Sprint(s.Id)
+				if s.Salvaged {
+					id += " (salvaged)"
+				}
+				row(id, render.Moment(s.CreatedUnixMs), writerOf(s), fmt.Sprint(s.Files), render.BytesShown(s.Bytes))
 			}
 		}
 		if err := t.Write(w); err != nil {

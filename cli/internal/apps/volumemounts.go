@@ -50,7 +50,7 @@ func readMounts(in *frame.Invocation, memoryMiB int) (mounts volume.Mounts, _ er
 			}
 		}
 	}
-	const forDirectories = 2
+	const forDirectories = 3
 	if len(mounts) > volume.MountsMax-forDirectories {
 		return nil, frame.Invalidf("", "--volume, --cache: give at most %d (got %d)", volume.MountsMax-forDirectories, len(mounts))
 	}
@@ -147,11 +147,10 @@ func dialVolumesOfRun(in *frame.Invocation, o *frame.JobOptions) (*volumes, erro
 	return vs, err
 }
 
-// provideVolumes prepares a run's volumes, and moves the local directories of a detached run into the region's bucket.
+// provideVolumes prepares a run's volumes, and moves the local --in of a detached run into the region's bucket.
 // An attached run sends --in that way too if it can, and otherwise straight to the host.
 func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) error {
-	hasLocalDirs := slices.ContainsFunc([]string{o.In, o.Out, o.Checkpoint}, isLocalDir)
-	isNeeded := len(o.Mounts.Volumes()) > 0 || o.Detach && hasLocalDirs
+	isNeeded := len(o.Mounts.Volumes()) > 0 || o.Detach && isLocalDir(o.In)
 	if !isNeeded && (!isLocalDir(o.In) || !serverAnswers || o.MemoryMiB < volumeMemoryMiB || !isSmallDir(o.In)) {
 		return nil
 	}
@@ -167,11 +166,6 @@ func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers boo
 		return err
 	}
 	p.askForDisk(in, &o.Requires.DiskMiB)
-	if o.Detach {
-		if err := vs.prepareResults(o); err != nil {
-			return err
-		}
-	}
 	if !isLocalDir(o.In) || !o.Detach && !isSmallDir(o.In) {
 		return nil
 	}

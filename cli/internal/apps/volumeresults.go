@@ -2,7 +2,6 @@ package apps
 
 import (
 	"cmp"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -56,31 +55,25 @@ func recall(in *frame.Invocation, name string) (d destination) {
 
 func isPlainName(name string) bool { return volume.CheckName(name) == nil && !volume.IsTemporary(name) }
 
-// prepareResults replaces a detached run's local --out and --checkpoint by a volume, and stores the checkpoint in it.
-func (vs *volumes) prepareResults(o *frame.JobOptions) error {
-	m := volume.Mount{Name: volume.ResultsPrefix + strings.ToLower(rand.Text()[:12]), Mode: volume.Results}
-	var d destination
+// prepareResults replaces a run's local --out and --checkpoint by a volume, and stores the checkpoint in it.
+func (vs *volumes) prepareResults(o *frame.JobOptions, m volume.Mount, d *destination) error {
 	hasOut := o.Out != ""
-	if isLocalDir(o.Out) {
-		name := filepath.Base(o.Out)
-		if !isPlainName(name) {
-			name = "results"
+	if d.Out != "" {
+		o.Out, o.ResultDirs = "", append(o.ResultDirs, bucket.Out)
+	}
+	if d.Checkpoint != "" {
+		o.Checkpoint, o.ResultDirs = "", append(o.ResultDirs, bucket.Checkpoint)
+	}
+	for _, flag := range o.ResultDirs {
+		if err := checkDetachedDir(flag, vs.in.CLI.String(flag), o.MemoryMiB); err != nil {
+			return err
 		}
-		m.Name, m.Path, d.Out, o.Out = m.Name+"."+name, "/"+bucket.Out, o.Out, ""
-		o.ResultDirs = append(o.ResultDirs, bucket.Out)
-	}
-	if isLocalDir(o.Checkpoint) {
-		m.Path, d.Checkpoint, o.Checkpoint = "/"+bucket.Checkpoint, o.Checkpoint, ""
-		o.ResultDirs = append(o.ResultDirs, bucket.Checkpoint)
-	}
-	if m.Path == "" {
-		return nil
 	}
 	if _, err := vs.list(m.Name); frame.ExitCode(err) != frame.ExitNotFound && err != nil { // says if the region has no bucket
 		return err
 	}
 	if isDir(d.Checkpoint) {
-		if err := vs.putCheckpoint(m.Name, &d, hasOut); err != nil {
+		if err := vs.putCheckpoint(m.Name, d, hasOut); err != nil {
 			return err
 		}
 	}
@@ -123,7 +116,7 @@ func (r *runRecords) fetchResults(name string) error {
 	for _, run := range runs {
 		var job struct{ Meta map[string]string }
 		_ = json.Unmarshal([]byte(run.NomadJob), &job) // a record without its job names no volume
-		mounts, _ := volume.ParseMounts(job.Meta[volume.Meta])
+		mounts, _ := volume.ParseMounts(cmp.Or(job.Meta[volume.RescueMeta], job.Meta[volume.Meta]))
 		i := slices.IndexFunc(mounts, func(m volume.Mount) bool { return m.Mode == volume.Results })
 		if i < 0 {
 			continue
@@ -132,7 +125,10 @@ func (r *runRecords) fetchResults(name string) error {
 		if out != "" && len(runs) > 1 {
 			out = filepath.Join(out, filepath.Base(filepath.Clean("/"+path.Base(run.Name))))
 		}
-		if err := fetchResultsOf(r.in, run, mounts[i], out); err != nil {
+		ended := &endedRun{name: run.Name, mount: mounts[i], hasSucceeded: run.State == joulev1.RunSucceeded}
+		wasAttached := job.Meta[volume.RescueMeta] != ""
+		ended.mustHaveFiles = ended.hasSucceeded && !wasAttached
+		if err := fetchResultsOf(r.in, ended, wasAttached, out); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", run.Name, err))
 		}
 	}
@@ -158,64 +154,116 @@ func chooseDestination(in *frame.Invocation, m volume.Mount, out string) (destin
 	return d, nil
 }
 
-func fetchResultsOf(in *frame.Invocation, run *joulev1.Run, m volume.Mount, out string) error {
+// endedRun is a run whose directories may be in a volume.
+type endedRun struct {
+	name          string
+	mount         volume.Mount
+	to            destination
+	hasSucceeded  bool
+	mustHaveFiles bool // an empty volume is an error
+}
+
+func fetchResultsOf(in *frame.Invocation, run *endedRun, wasAttached bool, out string) error {
 	vs, err := dialVolumes(in)
 	if err != nil {
 		return err
 	}
-	d, err := chooseDestination(in, m, out)
-	if err != nil {
-		return err
-	}
-	results := &volume.Copy{Dir: d.Out, Under: bucket.Out}
-	if out != "" {
-		d.Out = recall(in, m.Name).Out // --out counts only this time
-	}
-	d.remember(in, m.Name) // first, so that a download that breaks off can be repeated
-	_, outErr := vs.getResults(run, m, results)
-	err = errors.Join(outErr, vs.getCheckpoint(run, m, &d, results, outErr == nil))
-	d.remember(in, m.Name)
-	return err
-}
-
-// getResults fetches one of a run's directories, if the run has it. It returns nil if it has fetched nothing.
-func (vs *volumes) getResults(run *joulev1.Run, m volume.Mount, c *volume.Copy) (*joulev1.VolumeSnapshot, error) {
-	if c.Dir == "" {
-		return nil, nil
-	}
-	s, err := vs.get(m, c)
-	isMissing := s == nil && (err == nil || frame.ExitCode(err) == frame.ExitNotFound)
-	switch {
-	case isMissing && run.State == joulev1.RunSucceeded:
-		return nil, frame.Failf(exitIncomplete, "", "its /%s has expired, or was removed", c.Under)
-	case isMissing:
-		return nil, nil
-	case err == nil:
-		vs.in.Hint("%s: /%s is in %s", run.Name, c.Under, c.Dir)
-	}
-	return s, err
-}
-
-// getCheckpoint replaces the local checkpoint, once for each snapshot.
-func (vs *volumes) getCheckpoint(run *joulev1.Run, m volume.Mount, d *destination, results *volume.Copy, resultsAreWhole bool) error {
-	if d.Fetched != 0 {
-		newest := vs.remote(m.Name, "")
-		if newest.Choose(vs.in.CLI.Context, 0) == nil && newest.Head.GetId() == d.Fetched {
+	if wasAttached { // its volume exists only if `joule run` hasn't got the files
+		_, err := vs.list(run.mount.Name)
+		if frame.ExitCode(err) == frame.ExitUnavailable {
+			in.Hint("%s: can't look for files that joule run didn't fetch: %v", run.name, err)
+		}
+		if err != nil {
 			return nil
 		}
 	}
-	checkpoint := &volume.Copy{Dir: d.Checkpoint, Under: bucket.Checkpoint, Skip: batch.IsSavedOut}
-	s, err := vs.getResults(run, m, checkpoint)
-	if s == nil || err != nil {
+	run.to, err = chooseDestination(in, run.mount, out)
+	if err != nil {
 		return err
 	}
-	err = batch.PruneCheckpoint(d.Checkpoint, d.CheckpointNames, checkpoint.Names)
-	d.CheckpointNames = checkpoint.Names
-	if err == nil && results.Dir != "" && resultsAreWhole && run.State != joulev1.RunSucceeded { // rule B4
-		err = batch.SaveOut(d.Checkpoint, results.Dir, results.Names)
+	outDir := run.to.Out
+	if out != "" {
+		run.to.Out = recall(in, run.mount.Name).Out // --out counts only this time
 	}
-	if err == nil && resultsAreWhole {
-		d.Fetched = s.Id
+	return vs.fetchDirs(run, outDir)
+}
+
+// fetchDirs copies the last /out that a run has saved, and its newest sound checkpoint.
+func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
+	if outDir == "" && run.to.Checkpoint == "" {
+		return nil
+	}
+	found, err := vs.list(run.mount.Name)
+	if err != nil && frame.ExitCode(err) != frame.ExitNotFound {
+		return err
+	}
+	last, sound := run.mount, run.mount
+	for _, v := range found.GetVolumes() {
+		for _, s := range v.Snapshots {
+			last.Snapshot = max(last.Snapshot, s.Id)
+			if !s.Salvaged {
+				sound.Snapshot = s.Id
+			}
+		}
+	}
+	if last.Snapshot == 0 && run.mustHaveFiles {
+		return frame.Failf(exitIncomplete, "", "its files aren't in the region's bucket: they have expired, were removed, or never arrived")
+	}
+	if last.Snapshot == 0 {
+		return nil
+	}
+	run.to.remember(vs.in, run.mount.Name) // first, so that a download that breaks off can be repeated
+	results := &volume.Copy{Dir: outDir, Under: bucket.Out}
+	err = vs.getDir(run, last, results)
+	if run.to.Checkpoint == "" || sound.Snapshot == 0 || sound.Snapshot == run.to.Fetched {
+		return err
+	}
+	err = errors.Join(err, vs.getCheckpoint(run, sound))
+	if err == nil && outDir != "" && !run.hasSucceeded { // rule B4
+		err = vs.saveOutOfCheckpoint(run, sound, last, results)
+	}
+	if err == nil {
+		run.to.Fetched = sound.Snapshot
+	}
+	run.to.remember(vs.in, run.mount.Name)
+	return err
+}
+
+// getDir fetches one of a run's directories, if it has a place here.
+func (vs *volumes) getDir(run *endedRun, m volume.Mount, c *volume.Copy) error {
+	if c.Dir == "" {
+		return nil
+	}
+	_, err := vs.get(m, c)
+	if err == nil {
+		vs.in.Hint("%s: /%s is in %s", run.name, c.Under, c.Dir)
 	}
 	return err
+}
+
+// getCheckpoint replaces the local checkpoint.
+func (vs *volumes) getCheckpoint(run *endedRun, m volume.Mount) error {
+	checkpoint := &volume.Copy{Dir: run.to.Checkpoint, Under: bucket.Checkpoint, Skip: batch.IsSavedOut}
+	if err := vs.getDir(run, m, checkpoint); err != nil {
+		return err
+	}
+	previous := run.to.CheckpointNames
+	run.to.CheckpointNames = checkpoint.Names
+	return batch.PruneCheckpoint(run.to.Checkpoint, previous, checkpoint.Names)
+}
+
+// saveOutOfCheckpoint gives the local checkpoint the /out of its own snapshot. results has that of the last one.
+func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last volume.Mount, results *volume.Copy) error {
+	if sound != last {
+		dir, err := os.MkdirTemp("", "joule-out-")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		results = &volume.Copy{Dir: dir, Under: bucket.Out}
+		if _, err := vs.get(sound, results); err != nil {
+			return err
+		}
+	}
+	return batch.SaveOut(run.to.Checkpoint, results.Dir, results.Names)
 }

@@ -78,6 +78,10 @@ type JobSpec struct {
 	Mounts     volume.Mounts // an Input mount beside In has the same files, which older hosts get from this machine
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
+	ResumeVolume, RescueVolume string // as in batchinit.Config
+	// FetchRescued fetches the results from RescueVolume. It is given the entries that the local checkpoint has from the task.
+	FetchRescued func(checkpointNames []string) error
+
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known
 }

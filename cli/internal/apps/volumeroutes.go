@@ -1,0 +1,87 @@
+package apps
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/volume"
+)
+
+// resultsMount names a new volume for a run's local --out and --checkpoint. Its Path is "" if the run has neither.
+func resultsMount(o *frame.JobOptions) (m volume.Mount, d destination) {
+	m = volume.Mount{Name: newResultsName(), Mode: volume.Results}
+	if isLocalDir(o.Out) {
+		name := filepath.Base(o.Out)
+		if !isPlainName(name) {
+			name = "results"
+		}
+		m.Name, m.Path, d.Out = m.Name+"."+name, "/"+bucket.Out, o.Out
+	}
+	if isLocalDir(o.Checkpoint) {
+		m.Path, d.Checkpoint = "/"+bucket.Checkpoint, o.Checkpoint
+	}
+	return m, d
+}
+
+func newResultsName() string { return volume.ResultsPrefix + strings.ToLower(rand.Text()[:12]) }
+
+// afterRun is called when an attached run has ended, with whether it has succeeded.
+type afterRun func(hasSucceeded bool) error
+
+// routeResults chooses the way of a run's /checkpoint and /out. A checkpoint must be committed together with the
+// writable volumes (rule R1), so with those it goes through the region's bucket, as a detached run's does.
+func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) (afterRun, error) {
+	writesVolumes := o.Mounts.AnySaved()
+	if writesVolumes && bucket.IsURL(o.Checkpoint) {
+		o.ResumeVolume = volume.Mount{Name: newResultsName(), Path: "/" + bucket.Checkpoint, Mode: volume.Results}.String()
+	}
+	m, d := resultsMount(o)
+	isInRegion := o.Detach || writesVolumes && d.Checkpoint != ""
+	canBeRescued := serverAnswers && o.MemoryMiB >= volumeMemoryMiB
+	if m.Path == "" || !isInRegion && !canBeRescued {
+		return func(bool) error { return nil }, nil
+	}
+	run := &endedRun{name: cmp.Or(o.Name, "the run"), mount: m, to: d}
+	if !isInRegion {
+		return prepareRescue(in, o, run), nil
+	}
+	vs, err := dialVolumesOfRun(in, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := vs.prepareResults(o, m, &run.to); err != nil {
+		return nil, err
+	}
+	return func(hasSucceeded bool) error {
+		in.CLI.Context = context.WithoutCancel(in.CLI.Context) // results arrive after Ctrl-C too
+		run.hasSucceeded, run.mustHaveFiles = hasSucceeded, hasSucceeded
+		return vs.fetchDirs(run, d.Out)
+	}, nil
+}
+
+// prepareRescue lets the host store the results that this process doesn't fetch in time, as when its machine sleeps (rule R3).
+func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) afterRun {
+	destination{Out: run.to.Out}.remember(in, run.mount.Name) // for `joule wait`, if this process is killed
+	wasNeeded := false
+	o.RescueVolume = run.mount.String()
+	o.FetchRescued = func(checkpointNames []string) error {
+		wasNeeded, run.mustHaveFiles, run.to.CheckpointNames = true, true, checkpointNames
+		vs, err := dialVolumesOfRun(in, o)
+		if err != nil {
+			return err
+		}
+		return vs.fetchDirs(run, run.to.Out)
+	}
+	return func(hasSucceeded bool) error {
+		if hasSucceeded && !wasNeeded {
+			_ = os.Remove(destinationFile(in, run.mount.Name)) // nothing will read it
+		}
+		return nil
+	}
+}
