@@ -82,6 +82,7 @@ var table = map[string]rule{
 	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/startcode":              {},
+	"internal/runjudge":               {ours: apis[:1], theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/confinement":            {},
 	"internal/templatecost":           {},
 	"settlement/internal/nomadstate":  {ours: []string{"settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // During a pause hostd refuses new tasks and reports a problem, so that Nomad places none. It has
@@ -28,7 +29,7 @@ const (
 	vacateStep = 5500 * time.Millisecond
 	// drainLag is how long Nomad's drain may come after a stop of vacate's, see awaitDrain.
 	drainLag   = 30 * time.Second
-	ownersStop = "stopped: the host's owner needs the machine"
+	ownersStop = startcode.OwnersStop
 )
 
 // askedPause is what the owner last asked for.

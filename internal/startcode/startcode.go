@@ -21,6 +21,10 @@ const (
 	Other        Code = "start_failed"
 )
 
+// OwnersStop is the message of a task that its host has stopped for a pause or a shutdown. Released hosts send
+// it without a code, so its words must not change.
+const OwnersStop = "stopped: the host's owner needs the machine"
+
 // Wrap appends a code to an error.
 func Wrap(err error, code Code) error { return fmt.Errorf("%w (code: %s)", err, code) }
 

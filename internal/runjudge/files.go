@@ -1,0 +1,85 @@
+package runjudge
+
+import (
+	"fmt"
+	"time"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// judgeFiles completes a host's reports once its attempt has ended. Without any report, nothing is known.
+func (f *Facts) judgeFiles(attempt *joulev1.RunAttempt) {
+	files := attempt.Files
+	if files == nil || attempt.Cause == "" {
+		return
+	}
+	if !files.Complete && f.initHasFinished(attempt) { // the last report was lost
+		files.Complete, files.SavedUnixMs = true, attempt.EndedUnixMs
+		if attempt.GetExitCode() == 0 { // after a crash, the detail may say what the last save has left out
+			files.Detail = ""
+		}
+	}
+	files.WritesLost = !files.Complete
+}
+
+// initHasFinished reports whether the task's init has passed its command's exit code on, which it does after the last save.
+func (f *Facts) initHasFinished(attempt *joulev1.RunAttempt) bool {
+	a := f.alloc(attempt)
+	if a == nil || attempt.ExitCode == nil || *attempt.ExitCode == exitIncomplete {
+		return false
+	}
+	end := Termination(taskState(a))
+	return end != nil && end.Signal == 0
+}
+
+// sumFiles sets a run's files. An attempt repeats the work that its predecessor has lost, so only the last one that
+// started decides whether the run has lost writes.
+func sumFiles(run *joulev1.Run) {
+	sum := &joulev1.RunFiles{SavedUnixMs: run.Files.GetSavedUnixMs()} // a record drops its oldest attempts
+	var last *joulev1.RunAttempt
+	for _, attempt := range run.Attempts {
+		if attempt.StartedUnixMs != 0 || attempt.Files != nil {
+			last = attempt
+		}
+		sum.SavedUnixMs = max(sum.SavedUnixMs, attempt.Files.GetSavedUnixMs())
+		sum.BucketWaitMs += attempt.Files.GetBucketWaitMs()
+		if attempt.Files != nil {
+			run.Files = sum
+		}
+	}
+	sum.Detail = last.GetFiles().GetDetail()
+	if !run.HasEnded() {
+		return
+	}
+	sum.Complete = last.GetFiles().GetComplete()
+	// An older host reports nothing. If its command has ended by itself, it is unknown what was saved.
+	isUnknown := last.GetFiles() == nil && isFinal(last)
+	sum.WritesLost = !sum.Complete && !isUnknown
+}
+
+// DescribeFiles puts a run's or an attempt's files in words; "" if nothing is known. moment formats a time.
+func DescribeFiles(files *joulev1.RunFiles, moment func(unixMs int64) string) string {
+	var text string
+	switch {
+	case files == nil:
+		return ""
+	case files.SavedUnixMs == 0 && files.Complete:
+		text = "all saved"
+	case files.SavedUnixMs == 0:
+		text = "no save is known"
+	case files.Complete:
+		text = "all saved at " + moment(files.SavedUnixMs)
+	default:
+		text = "last saved at " + moment(files.SavedUnixMs)
+	}
+	if files.WritesLost {
+		text += "; unsaved writes are lost"
+	}
+	if files.BucketWaitMs > 0 {
+		text += fmt.Sprintf("; billed for %v of waiting for the region's bucket", time.Duration(files.BucketWaitMs)*time.Millisecond)
+	}
+	if files.Detail != "" {
+		text += "; its host says: " + files.Detail
+	}
+	return text
+}
