@@ -23,13 +23,13 @@ import (
 // rig is a task's directories, whose command is a child of the test, and a receiver's copy of them.
 type rig struct {
 	Files
-	t     *testing.T
+	t     testing.TB
 	have  Copy
 	slots map[string]string // the directory with each slot's /out
 	saved string            // the directory with the checkpoint
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t testing.TB) *rig {
 	root, err := filepath.EvalSymlinks(t.TempDir())
 	testkit.NoError(t, err, os.Mkdir(root+CheckpointDir, 0o755), os.Mkdir(root+OutDir, 0o755))
 	return &rig{Files: Files{Root: root, TaskDir: root, Init: os.Getpid()}, t: t, slots: map[string]string{}}

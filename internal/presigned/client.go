@@ -3,6 +3,7 @@ package presigned
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -150,7 +151,7 @@ type Call struct {
 func (c *Client) Do(ctx context.Context, call Call) error {
 	var failingSince time.Time
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
-		err := c.Try(ctx, call)
+		err := c.try(ctx, call, failingSince)
 		if !failingSince.IsZero() && c.Delayed != nil {
 			c.Delayed(failingSince, err)
 		}
@@ -179,14 +180,14 @@ func (c *Client) repeats(err error) bool {
 }
 
 // watchSilence calls Delayed whenever the returned timer runs out, until ctx ends.
-func (c *Client) watchSilence(ctx context.Context) *time.Timer {
+func (c *Client) watchSilence(ctx context.Context, failingSince time.Time) *time.Timer {
 	silence := time.NewTimer(silenceMin)
 	go func() {
 		for c.Delayed != nil {
 			select {
 			case <-silence.C:
 				silence.Reset(silenceMin)
-				c.Delayed(time.Now().Add(-silenceMin), errors.New("the bucket or the servers don't answer"))
+				c.Delayed(cmp.Or(failingSince, time.Now().Add(-silenceMin)), errors.New("the bucket or the servers don't answer"))
 			case <-ctx.Done():
 				return
 			}
@@ -196,10 +197,12 @@ func (c *Client) watchSilence(ctx context.Context) *time.Timer {
 }
 
 // Try makes a call once.
-func (c *Client) Try(ctx context.Context, call Call) error {
+func (c *Client) Try(ctx context.Context, call Call) error { return c.try(ctx, call, time.Time{}) }
+
+func (c *Client) try(ctx context.Context, call Call, failingSince time.Time) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := c.watchSilence(ctx)
+	silence := c.watchSilence(ctx, failingSince)
 	s, err := c.sign(ctx, call.Request)
 	if err != nil {
 		return err

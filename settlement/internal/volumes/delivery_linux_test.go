@@ -1,0 +1,159 @@
+package volumes
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/testkit"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+// These tests give the simulation one chosen fault each.
+
+var outageKinds = []int{0, http.StatusForbidden, http.StatusServiceUnavailable}
+
+func (t *simTask) hasSaid(text string) (found bool) {
+	t.locked(func() {
+		found = slices.ContainsFunc(t.said, func(line string) bool { return strings.Contains(line, text) })
+	})
+	return found
+}
+
+func (t *simTask) wantSuccess(except ...string) {
+	t.t.Helper()
+	if exit := t.wait(); exit != 0 || !t.lastReport().GetComplete() {
+		t.t.Fatalf("got exit code %d and the report %v", exit, t.lastReport())
+	}
+	t.wantFiles("the results", t.stored(false), t.states[len(t.states)-1], except...)
+}
+
+// duringEachOutage starts a task, and then makes the bucket fail for the host alone, or for the servers too.
+func duringEachOutage(t *testing.T, length, saveEvery time.Duration, test func(*simTask)) {
+	for _, status := range outageKinds {
+		for _, who := range []string{"host", "all"} {
+			t.Run(fmt.Sprint(status, " for ", who), func(t *testing.T) {
+				simulate(t, 1, func(s *simulation) {
+					s.config.VolumesEvery = saveEvery
+					if who == "host" {
+						s.servers = []*Store{s.Store}
+					}
+					task := s.startTask()
+					time.Sleep(5 * time.Second)
+					s.beginOutage(length, status)
+					test(task)
+				})
+			})
+		}
+	}
+}
+
+func TestR3_AFailingSaveIsInTheLogWithinAMinute(t *testing.T) {
+	duringEachOutage(t, time.Hour, 2*time.Second, func(task *simTask) {
+		time.Sleep(time.Minute)
+		if !task.hasSaid("region's bucket") || !strings.Contains(task.lastReport().GetDetail(), "region's bucket") {
+			task.t.Errorf("the log or the report %v doesn't name the bucket", task.lastReport())
+		}
+	})
+}
+
+func TestR3_AHostDeliversForAsLongAsItsTaskLives(t *testing.T) {
+	duringEachOutage(t, initPatience-time.Minute, time.Hour, func(task *simTask) {
+		task.wantSuccess()
+		waited := time.Since(task.reached[len(task.steps)-1])
+		reported := time.Duration(task.lastReport().BucketWaitMs) * time.Millisecond
+		if reported > waited || reported < waited-time.Minute {
+			task.t.Errorf("it has waited for %v, and reports %v", waited, reported)
+		}
+	})
+}
+
+func TestR3_AnOutageBesideARunningCommandIsNoWait(t *testing.T) {
+	duringEachOutage(t, 15*time.Second, time.Second, func(task *simTask) {
+		task.wantSuccess()
+		if report := task.lastReport(); report.BucketWaitMs != 0 {
+			task.t.Errorf("got %v", report)
+		}
+	})
+}
+
+func TestR3_ResultsOutliveASleepingClient(t *testing.T) {
+	for _, clientFetches := range []bool{false, true} {
+		simulate(t, 1, func(s *simulation) {
+			s.config, s.clientFetches = batchinit.Config{AwaitRelease: true, RescueVolume: "run.1:/checkpoint:results"}, clientFetches
+			if !clientFetches {
+				s.startTask().wantSuccess("data", "work")
+				return
+			}
+			s.beginOutage(time.Hour, 0)
+			s.startTask().wantSuccess(programDirs...)
+		})
+	}
+}
+
+func TestR3_TheLogNamesSalvagedSnapshots(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config.VolumesEvery = time.Second
+		for i := range s.steps {
+			s.steps[i] = append(s.steps[i], operation{"append", "work/log", "x"})
+		}
+		task := s.startTask()
+		time.Sleep(15 * time.Second)
+		task.mustCrash.Store(true)
+		task.wait()
+		snapshots := testkit.Must(s.List(s.ctx, acme, "work")).Volumes[0].Snapshots
+		salvaged := snapshots[slices.IndexFunc(snapshots, (*joulev1.VolumeSnapshot).GetSalvaged)]
+		if name := fmt.Sprint("work@", salvaged.Id); !task.hasSaid(name) || !strings.Contains(task.lastReport().Detail, name) {
+			s.t.Errorf("the log or the report %v doesn't name %s", task.lastReport(), name)
+		}
+		testkit.Must(s.RollBack(s.ctx, acme, "work", salvaged.Id))
+		s.wantFiles("after a rollback", s.stored(false), task.left, "checkpoint", "out", "data")
+	})
+}
+
+func TestTasksAndServersOfRelease06StillSave(t *testing.T) {
+	for _, isInit := range []bool{true, false} {
+		simulate(t, 1, func(s *simulation) {
+			s.hasOlderInit, s.hasOlderServers = isInit, !isInit
+			s.startTask().wantSuccess()
+		})
+	}
+}
+
+// A hostd of release 0.6 forgets at a restart that it has released its volume.
+func TestR1_AFormerWriterCantUndoANewerSnapshot(t *testing.T) {
+	for name, change := range map[string]func(w *world, first uint64){
+		"a put":      func(w *world, _ uint64) { w.put("work", files{"a": "newer"}) },
+		"a rollback": func(w *world, first uint64) { testkit.Must(w.RollBack(w.t.Context(), acme, "work", first)) },
+		"another run": func(w *world, _ uint64) {
+			next := w.as(acme, w.task("cellar", "work:/work"), "work")
+			testkit.NoError(w.t, w.write(next, files{"a": "newer"}), next.Close(w.t.Context()))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(w *world) {
+				first := w.put("work", files{"a": "first"})
+				former := w.as(acme, w.task("attic", "work:/work"), "work")
+				for range 2 { // it may come back while nothing has changed
+					testkit.NoError(w.t, w.write(former, files{"a": "older"}), former.Close(w.t.Context()))
+				}
+				change(w, first.Id)
+				w.refuses(w.write(former, files{"a": "older"}), "has got a newer snapshot")
+			})
+		})
+	}
+}
+
+func TestAJointCommitReachesOnlyTheJobsVolumes(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		secret := w.put("secret", files{"a": "1"})
+		step := &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_COMMIT_ALL, Volume: "work",
+			Commits: []*joulev1.VolumeStep{{Volume: "secret", Upload: secret.Id, Manifest: secret.Manifest}}}
+		_, err := w.Step(w.t.Context(), acme, w.task("attic", "work:/work"), step)
+		w.refuses(err, `doesn't mount volume "secret"`)
+	})
+}
