@@ -149,11 +149,19 @@ func (t *Running) measureDisk(ctx context.Context, used int64, paysShared bool) 
 	h.next = h.at.Add(min(diskPauseFactor*h.at.Sub(began), diskPause))
 	switch {
 	case n > h.limit:
+		t.discardKept()
 		t.Stop(fmt.Sprintf("stopped: it held %s of the host's disk, its limit is %s (disk_limit, and disk_max of the supplier)", mib(n), mib(h.limit)))
 	case errors.Is(err, diskuse.ErrTooDeep):
 		t.Stop("stopped: its files can't be measured: " + diskuse.ErrTooDeep.Error())
 	case err != nil:
 		t.Log.Warn("what the task holds of the disk can't be measured", "error", err)
+	}
+}
+
+// discardKept keeps the task's caches and working copies from filling the next task's disk too (rule R2).
+func (t *Running) discardKept() {
+	if p, isContainer := t.Proc.(*process); isContainer && p.runner.images() != nil {
+		p.runner.images().DiscardKept(p.id)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // makeRoot mounts a task's root from its image. It also makes the bind mounts that the
 // runtime can't: id-mapped ones, and those whose paths tasks could change.
 func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Image, models []*image.Image, containerID string, req *hostapi.StartRequest, t *oci.Task, mapIDs bool) error {
-	opt := image.RootOptions{MapIDs: mapIDs, IDs: numericIDs(t)}
+	opt := image.RootOptions{MapIDs: mapIDs, IDs: numericIDs(t), DiskLimit: diskLimit(r.cfg.Isolation.DiskMax, req)}
 	var bound []int // their places in t.Mounts
 	for i, m := range t.Mounts {
 		if mapIDs || m.Below != "" {
@@ -34,7 +34,7 @@ func (r *Runner) makeRoot(ctx context.Context, images *image.Store, im *image.Im
 		name := image.KeptName(req.JobNamespace, t.User, fmt.Sprint(m.Name, " ", m.Mode == volume.Cache))
 		bound = append(bound, len(t.Mounts))
 		t.Mounts = append(t.Mounts, oci.Mount{Target: m.Path, ReadOnly: m.Mode == volume.ReadOnly})
-		opt.Binds = append(opt.Binds, image.Bind{Kept: name, Source: volume.FilesDir, ReadOnly: m.Mode == volume.ReadOnly})
+		opt.Binds = append(opt.Binds, image.Bind{Kept: name, IsCache: m.Mode == volume.Cache, Source: volume.FilesDir, ReadOnly: m.Mode == volume.ReadOnly})
 		if m.Mode != volume.Cache { // for the init
 			bound = append(bound, len(t.Mounts))
 			t.Mounts = append(t.Mounts, oci.Mount{Target: m.WorkDir()})

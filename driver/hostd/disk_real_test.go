@@ -10,6 +10,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/diskuse"
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -31,6 +32,19 @@ func (r *rig) smallDisk(size string) {
 		r.t.Fatal(err)
 	}
 	r.srv.Enroll("h1", pub)
+}
+
+func TestR2_RealCacheOfATaskThatFilledItsDiskIsDiscarded(t *testing.T) {
+	t.Parallel()
+	r := newImageRig(t, "")
+	req := r.imageTask(1, r.push("app:1", v1.Config{Entrypoint: []string{"/bin/escape"}}, nil), "fill", "/cache/model", "30")
+	req.DiskLimit, req.JobNamespace, req.Env = 20, "acme", map[string]string{batchinit.ConfigVariable: `{"volumes": "models:/cache:cache"}`}
+	st, _ := r.run(req)
+	r.noRoots()
+	kept, err := os.ReadDir(filepath.Join(r.cfg.DataDir, "images", "kept"))
+	if err != nil || len(kept) > 0 || !strings.Contains(st.Exit.Reason, "of the host's disk") {
+		t.Errorf("got %v and %+v, and the host keeps %v", err, st.Exit, kept)
+	}
 }
 
 // A task that holds more of the disk than it may is stopped and told why,

@@ -1,10 +1,12 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,6 +30,7 @@ const (
 type keptState struct {
 	Bytes int64     `json:"bytes"`
 	At    time.Time `json:"at"`
+	Boot  string    `json:"boot"` // in which a task last had it
 }
 
 // KeptName names a customer's directory. It has the task's user, since another one couldn't change the files.
@@ -53,6 +56,34 @@ func (s *Store) loadKept() error {
 		}
 	}
 	return nil
+}
+
+// discardUnfit removes the idle directories that could fail the task that wants them (rule R2).
+func (s *Store) discardUnfit(rec *rootRecord, opt RootOptions) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	room := cmp.Or(opt.DiskLimit, math.MaxInt64)
+	counted := map[string]bool{} // a volume has two binds
+	for _, b := range opt.Binds {
+		k := s.kept[b.Kept]
+		switch {
+		case k == nil || counted[b.Kept]:
+		case k.Bytes >= room, b.IsCache && k.Boot != rec.Boot:
+			s.removeKept(b.Kept)
+		default:
+			room -= k.Bytes
+			counted[b.Kept] = true
+		}
+	}
+}
+
+// DiscardKept lets a task's caches and working copies go with its root.
+func (s *Store) DiscardKept(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if rec := s.roots[id]; rec != nil {
+		rec.keepsNothing = true
+	}
 }
 
 // takeKept gives a task a kept directory, or an empty one if there is none or another task has it. It returns the
@@ -84,13 +115,19 @@ func (s *Store) takeKept(id, name string) (string, error) {
 }
 
 // returnKept keeps the directories of a task that has ended, as far as there is room. The others go with its root.
-func (s *Store) returnKept(id string) {
+func (s *Store) returnKept(rec *rootRecord) {
+	s.mu.Lock()
+	id, keepsNothing := rec.ID, rec.keepsNothing
+	s.mu.Unlock()
+	if keepsNothing {
+		return
+	}
 	entries, _ := os.ReadDir(s.KeptDir(id)) // most tasks have none
 	for _, e := range entries {
 		dir := filepath.Join(s.KeptDir(id), e.Name())
 		var m diskuse.Meter
 		err := m.Tree(context.Background(), dir)
-		k := &keptState{Bytes: m.Bytes, At: time.Now()}
+		k := &keptState{Bytes: m.Bytes, At: time.Now(), Boot: rec.Boot}
 		if err == nil {
 			err = statefile.Put(filepath.Join(dir, keptFile), k)
 		}

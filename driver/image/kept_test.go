@@ -66,3 +66,40 @@ func TestKeptDirectories(t *testing.T) {
 	}
 	finds("after a restart", true, "acme", "npm", 1)
 }
+
+func TestR2_AKeptDirectoryInDoubtIsDiscarded(t *testing.T) {
+	srv := newServer(t)
+	s := newStore(t, allow(srv))
+	im := s.mustPull(t, srv.pushNoise(t, "a:1", 1, 100))
+	for name, c := range map[string]struct {
+		limitMiB             int64
+		isCache, hasRebooted bool
+		want                 int
+	}{
+		"both fit":               {limitMiB: 5, isCache: true, want: 2},
+		"one fits":               {limitMiB: 3, want: 1},
+		"none fits":              {limitMiB: 1, isCache: true},
+		"caches after a reboot":  {isCache: true, hasRebooted: true},
+		"volumes after a reboot": {hasRebooted: true, want: 2},
+	} {
+		opt := RootOptions{DiskLimit: c.limitMiB << 20}
+		for _, dir := range []string{"a", "b"} {
+			opt.Binds = append(opt.Binds, Bind{Kept: KeptName(name, "", dir), Source: volume.FilesDir, IsCache: c.isCache})
+		}
+		for _, dir := range mustMount(t, s, im, "task", opt).Binds {
+			testkit.NoError(t, os.WriteFile(dir+"/file", make([]byte, 2<<20), 0o644))
+		}
+		if c.hasRebooted {
+			s.roots["task"].Boot = "an earlier one"
+		}
+		testkit.NoError(t, s.Unmount("task"))
+		found := 0
+		for _, dir := range mustMount(t, s, im, "task", opt).Binds {
+			found += len(testkit.Must(os.ReadDir(dir)))
+		}
+		testkit.NoError(t, s.Unmount("task"))
+		if found != c.want {
+			t.Errorf("%s: found %d files, want %d", name, found, c.want)
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/statefile"
 )
 
@@ -36,6 +37,9 @@ type rootRecord struct {
 	IDs     IDs      `json:"ids"`
 	Owned   []string `json:"owned,omitempty"` // see owner
 	Models  []string `json:"models,omitempty"`
+	Boot    string   `json:"boot,omitempty"` // in which it was mounted
+
+	keepsNothing bool // see DiscardKept
 }
 
 // RootOptions say how a root is made.
@@ -44,6 +48,8 @@ type RootOptions struct {
 	MapIDs bool
 	IDs    []uint32 // that it needs besides those of every task, and of the image's files
 	Binds  []Bind
+	// DiskLimit is the task's, in bytes. It gets no kept directories beyond that; 0: any.
+	DiskLimit int64
 }
 
 // Bind is a directory or file that the task will have mounted.
@@ -63,6 +69,8 @@ type Bind struct {
 	Model *Image
 	// Kept names a directory that outlives the task (see KeptName). Source is then a path in it.
 	Kept string
+	// IsCache says that nothing checks the kept files, so a reboot, which may have lost some of their data, discards them.
+	IsCache bool
 }
 
 // Root is a mounted root.
@@ -88,6 +96,7 @@ func (s *Store) Mount(im *Image, id string, opt RootOptions) (*Root, error) {
 		return nil, fmt.Errorf("mount root: id %q is not a file name", id)
 	}
 	rec := &rootRecord{Version: cacheVersion, ID: id, Image: im.id}
+	rec.Boot, _, _ = machine.BootID() // hostd doesn't start without it
 	s.mu.Lock()
 	if s.roots[id] != nil {
 		s.mu.Unlock()
@@ -116,6 +125,7 @@ func (s *Store) mount(rec *rootRecord, opt RootOptions) (*Root, error) {
 		return nil, err
 	}
 	opt.Binds = slices.Clone(opt.Binds)
+	s.discardUnfit(rec, opt)
 	for i := range opt.Binds {
 		if b := &opt.Binds[i]; b.Model != nil {
 			b.Source = filepath.Join(dir, modelsDir, strconv.Itoa(i))

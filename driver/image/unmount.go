@@ -32,7 +32,7 @@ func (s *Store) Unmount(id string) error {
 	if err := removeUnmounted(run); err != nil {
 		return fmt.Errorf("remove root %q: %w", id, err)
 	}
-	s.returnKept(id)
+	s.returnKept(rec)
 	if err := os.RemoveAll(dir); err != nil {
 		return fmt.Errorf("remove root %q: %w", id, err)
 	}
