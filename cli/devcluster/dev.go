@@ -67,7 +67,7 @@ Ctrl-C stops everything.
 type devOptions struct {
 	Programs
 	settlement, nomad string // addresses
-	servers           int
+	servers, hosts    int
 	tokens, acls      bool
 	registries        []string
 	welcome           bool
@@ -79,6 +79,7 @@ func parseDevOptions(args []string, out io.Writer) (*devOptions, error) {
 	fs.StringVar(&o.settlement, "listen", "", "address of the settlement API (default "+devSettlementAddr+", or a free port if that is busy)")
 	fs.StringVar(&o.nomad, "nomad-listen", "", "address of the Nomad API (default "+devNomadAddr+", or a free port if that is busy)")
 	fs.IntVar(&o.servers, "servers", 1, "number of settlement servers: 1, 3 or 5")
+	fs.IntVar(&o.hosts, "hosts", 2, fmt.Sprintf("number of hosts, each of another supplier: 1 to %d", devHostsMax))
 	fs.BoolVar(&o.tokens, "tokens", false, "require a token for the settlement API")
 	fs.BoolVar(&o.acls, "acls", false, "enable Nomad's ACLs")
 	fs.Func("registry", "`address` of an additional registry that jobs may use, such as 127.0.0.1:5000; may be repeated", func(addr string) error {
@@ -96,10 +97,27 @@ func parseDevOptions(args []string, out io.Writer) (*devOptions, error) {
 	if o.servers < 1 || o.servers > 7 || o.servers == 2 {
 		return nil, fmt.Errorf("-servers: want 1, 3, 5 or another number up to 7 but 2 (got %d)", o.servers)
 	}
+	if o.hosts < 1 || o.hosts > devHostsMax {
+		return nil, fmt.Errorf("-hosts: want 1 to %d (got %d)", devHostsMax, o.hosts)
+	}
 	return o, nil
 }
 
-// Dev runs a cluster of two hosts, ready to take jobs of customer acme, until
+// devHostsMax bounds the memory and the start time: each host has a Nomad client and a hostd.
+const devHostsMax = 16
+
+// devHosts returns a cheap host and an expensive one, and then further cheap ones.
+func devHosts(count int) []HostSpec {
+	hosts := TwoHosts()
+	hosts[0].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000, CpuNusdPerHour: 40_000_000, MemoryNusdPerHour: 5_000_000}
+	hosts[1].Offer = &joulev1.Prices{BaseNusdPerHour: 900_000_000, CpuNusdPerHour: 90_000_000, MemoryNusdPerHour: 10_000_000}
+	for i := 2; i < count; i++ {
+		hosts = append(hosts, HostSpec{Name: fmt.Sprint("crowd-", i), Supplier: fmt.Sprint("home-lab-", i), Class: "crowd", Offer: hosts[0].Offer})
+	}
+	return hosts[:count]
+}
+
+// Dev runs a cluster, ready to take jobs of customer acme, until
 // ctx ends; it is `joule dev`.
 func Dev(ctx context.Context, args []string, out, _ io.Writer) error {
 	o, err := parseDevOptions(args, out)
@@ -123,9 +141,7 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	started := time.Now()
 	startCtx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	hosts := TwoHosts()
-	hosts[0].Offer = &joulev1.Prices{BaseNusdPerHour: 360_000_000, CpuNusdPerHour: 40_000_000, MemoryNusdPerHour: 5_000_000}
-	hosts[1].Offer = &joulev1.Prices{BaseNusdPerHour: 900_000_000, CpuNusdPerHour: 90_000_000, MemoryNusdPerHour: 10_000_000}
+	hosts := devHosts(o.hosts)
 	bucket := o.startBucket(startCtx, dir)
 	defer func() { err = errors.Join(err, bucket.close()) }()
 	volumes, err := ServeVolumes(dir)
