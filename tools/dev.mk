@@ -220,6 +220,10 @@ sim-failover: ## run pools of hosts in virtual time, on broken networks (HOSTS=1
 	SIM_HOSTS=$(or $(HOSTS),10000) SIM_MINUTES=$(or $(MINUTES),1) SIM_SEEDS=$(or $(SEEDS),1) SIM_SEED=$(SEED) \
 		$(GO) test -v -count=1 -timeout 0 -run TestS1 ./settlement/leader/failover
 
+.PHONY: sim-runs
+sim-runs: ## simulate runs whose hosts, servers and bucket fail (RUNS=2000, from the seed JOULE_TEST_SEED on)
+	$(GO) test -short -count=1 -timeout 0 -run TestSimulatedRuns ./settlement/internal/volumes -runs $(or $(RUNS),2000)
+
 .PHONY: sim-capacity
 sim-capacity: ## simulate a day of many pools that follow their users (POOLS=10000)
 	$(GO) test -v -count=1 -timeout 0 -run TestADay ./settlement/leader/capacity -pools $(or $(POOLS),10000)

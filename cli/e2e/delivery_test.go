@@ -1,0 +1,47 @@
+package e2e
+
+import (
+	"bytes"
+	"slices"
+	"syscall"
+	"testing"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+)
+
+// The simulation in settlement/internal/volumes has the rules. This test has an attached client's side of them.
+func TestAnAttachedRunsFilesComeThroughTheRegion(t *testing.T) {
+	c := newCustomer(t, customerCluster.take(t))
+	image := shellImage(t, c.f)
+	run := func(name, script string, flags ...string) []string {
+		return slices.Concat([]string{"run", "--name", name, "--memory", "64", "--log-buffer", "10", "--out", "results", "--checkpoint", "state"}, flags, []string{image, "sh", "-c", script})
+	}
+	const note = `note() { for dir in /checkpoint /out /steps; do echo $1 >>$dir/log; done; }; `
+	c.inDir(c.dir, 3, "", run("step-1", note+"note 1; exit 3", "--volume", "steps:/steps")...)
+	c.inDir(c.dir, 137, `their later files are in steps@\d+`, run("step-2", note+"note torn; kill -9 $$", "--volume", "steps:/steps")...)
+	c.hasFile(c.dir+"/results/log", "1\ntorn\n")
+	c.inDir(c.dir, 0, "", run("step-3", "cat /checkpoint/log /out/log /steps/log >/out/found", "--volume", "steps:/steps")...)
+	c.hasFile(c.dir+"/results/found", "1\n1\n1\n")
+	c.types(0, "", "volume", "remove", "steps", "--yes")
+
+	// The command gives the client up in the init's place, which would take two minutes.
+	const request = "; " + batchinit.Program + " " + batchinit.Flag + " "
+	client := c.command(run("asleep", "echo begun; until [ -e /tmp/go ]; do sleep 0.1; done; echo 2 >/out/late; echo 2 >/checkpoint/log; export "+
+		batchinit.ConfigVariable+"={}"+request+batchinit.NotFetched+request+batchinit.Release)...)
+	var said bytes.Buffer
+	client.Dir, client.Stderr, client.Env = c.dir, &said, append(slices.Clone(client.Env), "XDG_CACHE_HOME="+c.dir+"/.cache")
+	output, err := client.StdoutPipe()
+	succeed(t, err, client.Start())
+	_, err = output.Read(make([]byte, 100))
+	succeed(t, err, client.Process.Signal(syscall.SIGSTOP))
+	c.types(0, "", "exec", "asleep", "--", "sh", "-c", ": >/tmp/go")
+	elsewhere := t.TempDir()
+	c.inDir(elsewhere, 0, "/out is in results", "wait", "asleep")
+	c.hasFile(elsewhere+"/results/late", "2\n")
+	succeed(t, client.Process.Signal(syscall.SIGCONT))
+	if err := client.Wait(); err != nil {
+		t.Errorf("the client that slept: %v: %s", err, &said)
+	}
+	c.hasFile(c.dir+"/results/late", "2\n")
+	c.hasFile(c.dir+"/state/log", "2\n")
+}
