@@ -55,8 +55,9 @@ func (a *attempt) finish() error {
 }
 
 // fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.
+// If that fails too, the first error stands, and the task's log names the volume.
 func (a *attempt) fetchRescued() {
-	if a.spec.FetchRescued != nil && a.spec.FetchRescued(a.checkpoint) == nil {
+	if a.spec.FetchRescued != nil && a.spec.FetchRescued(a.name, a.alloc, a.checkpoint) == nil {
 		a.filesErr = nil
 	}
 }

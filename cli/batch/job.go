@@ -68,8 +68,9 @@ type Spec struct {
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
 	ResumeVolume, RescueVolume string // as in batchinit.Config
-	// FetchRescued fetches the results from RescueVolume. It is given the entries that the local checkpoint has from the task.
-	FetchRescued func(checkpointNames []string) error
+	ResumeBytesMax             int64  // the same
+	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
+	FetchRescued func(job, alloc string, checkpointNames []string) error
 
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known
@@ -165,7 +166,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 func (s *Spec) addInit(job *api.Job, task *api.Task) {
 	config := batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit,
 		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out), Volumes: s.Mounts.String(), ClientHasInput: s.hasInputSnapshot(),
-		ResumeVolume: s.ResumeVolume, RescueVolume: s.RescueVolume}
+		ResumeVolume: s.ResumeVolume, ResumeBytesMax: s.ResumeBytesMax, RescueVolume: s.RescueVolume}
 	if s.ResumeVolume != "" {
 		job.SetMeta(volume.Meta, config.Volumes+","+s.ResumeVolume)
 	}

@@ -77,6 +77,8 @@ type VolumeRequest struct {
 	Mount     volume.Mount
 	IsCurrent bool // the bucket has what the last request restored or saved
 	HasEnded  bool // the command has
+	// BytesMax bounds /checkpoint and /out together. Above it, the snapshot is empty. 0: no bound.
+	BytesMax int64 `json:",omitempty"`
 }
 
 // The verbs for `joule ssh` and `joule forward`. They work in every task that has an image, also without ConfigVariable.
@@ -121,6 +123,8 @@ type Config struct {
 	// Hosts of release 0.6 ignore these two mounts of the mode volume.Results. The job's metadata names them too.
 	ResumeVolume string `json:"resume_volume,omitempty"` // has a checkpoint from a bucket, at the same moment as the writable volumes
 	RescueVolume string `json:"rescue_volume,omitempty"` // gets the results that `joule run` hasn't fetched
+	// ResumeBytesMax is the BytesMax of ResumeVolume, which must not fill the customer's quota.
+	ResumeBytesMax int64 `json:"resume_bytes_max,omitempty"`
 }
 
 // Mounts returns the task's volumes and caches. hostd starts no task whose list is malformed.

@@ -15,6 +15,7 @@ const (
 	// stopPatience is how long a stop signal waits for a file to be closed. A task may have only 5 s in all.
 	stopPatience = time.Second
 	exitSignal   = 128 // plus the signal's number
+	signalMax    = 64
 )
 
 // ending says whether the files that a command has left are fit for a copy.
@@ -86,14 +87,15 @@ func (g *guard) judge(exit int) ending {
 	writing := g.writingAtStop.Load()
 	wasStopped := writing != nil
 	wasInterrupted := wasStopped && *writing != ""
+	isSignal := exit > exitSignal && exit <= exitSignal+signalMax // exit(-1) gives 255
 	switch {
 	case !wasStopped && exit == 0:
 		return ending{Succeeded: true}
 	case wasInterrupted:
 		return ending{Torn: "the command was stopped while it wrote " + *writing}
-	case exit == exitSignal+int(unix.SIGKILL), exit > exitSignal && !wasStopped:
+	case exit == exitSignal+int(unix.SIGKILL), isSignal && !wasStopped:
 		return ending{Torn: "the command was killed, perhaps while it wrote a file"}
-	case wasStopped && (exit == 0 || exit > exitSignal):
+	case wasStopped && (exit == 0 || isSignal):
 		return ending{}
 	}
 	for name, last := range g.readHistory().Files {

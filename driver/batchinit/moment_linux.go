@@ -1,6 +1,7 @@
 package batchinit
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -65,7 +66,7 @@ func (f Files) SaveVolume(argument string, in io.Reader, out io.Writer) (skipped
 		out = io.Discard // that hostd would make a salvaged snapshot the newest
 	}
 	outcome, err := f.saveMoment([]VolumeRequest{request}, in, out)
-	return outcome.Skipped + outcome.Salvaged, err
+	return cmp.Or(outcome.Skipped, outcome.Torn), err
 }
 
 func hasCheckpoint(m volume.Mount) bool { return m.Mode == volume.Results && m.Path == CheckpointDir }
@@ -80,6 +81,11 @@ func (h *history) hasCheckpoint() bool {
 		}
 	}
 	return false
+}
+
+func (f Files) resultBytes() int64 {
+	both, _ := f.summarizeBoth(f.hasOut()) // the command may be deleting files
+	return both.checkpoint.bytes + both.out.bytes
 }
 
 // whyTorn returns why the command may have ended within a save, or "".
@@ -104,6 +110,9 @@ func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer)
 	m := &moment{Files: f, out: out, history: f.readHistory(), mapped: f.findMappings()}
 	for _, request := range requests {
 		v := &savedVolume{workingCopy: f.workingCopyOf(request.Mount, &m.mapped)}
+		if request.BytesMax > 0 && f.resultBytes() > request.BytesMax {
+			v.Skip = func(string) bool { return true }
+		}
 		v.upload, err = v.BeginUpload(in, out)
 		if err != nil {
 			return outcome, err
@@ -116,8 +125,7 @@ func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer)
 		return outcome, nil
 	}
 	if requests[0].HasEnded {
-		outcome.Salvaged, err = m.saveEnded()
-		return outcome, err
+		return m.saveEnded()
 	}
 	outcome.Skipped, err = m.saveRunning()
 	overwritten, wasOverwritten := errors.AsType[dirstream.OverwrittenError](err)
@@ -129,8 +137,8 @@ func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer)
 }
 
 // saveEnded saves what the command has left, except for a checkpoint that may be half written. The other files then
-// don't belong to the previous checkpoint, if there is one, and salvaged says why.
-func (m *moment) saveEnded() (salvaged string, err error) {
+// don't belong to the previous checkpoint, if there is one.
+func (m *moment) saveEnded() (outcome volume.Outcome, err error) {
 	torn := m.whyTorn()
 	for _, v := range m.volumes {
 		if torn != "" && hasCheckpoint(v.mount) {
@@ -139,13 +147,13 @@ func (m *moment) saveEnded() (salvaged string, err error) {
 		}
 		v.capture, err = v.upload.Capture(nil)
 		if err != nil {
-			return "", err
+			return outcome, err
 		}
 	}
-	if m.hasCheckpoint && m.history.hasCheckpoint() {
-		salvaged = torn
+	if m.hasCheckpoint && torn != "" {
+		outcome = volume.Outcome{Torn: torn, IsSalvaged: m.history.hasCheckpoint()}
 	}
-	return salvaged, m.finish()
+	return outcome, m.finish()
 }
 
 // saveRunning pauses the command only to list its files, and to hold or copy those that have changed.
@@ -169,23 +177,13 @@ func (m *moment) saveRunning() (skipped string, _ error) {
 	return "", m.finish()
 }
 
-// sendAhead sends the volumes' quiet files, which would lengthen the pause. As many large files as can be held open wait,
-// because they may be replaced meanwhile.
+// sendAhead sends the volumes' quiet files, which could lengthen the pause. A checkpoint waits, because it is soon replaced.
 func (m *moment) sendAhead() error {
-	largeFiles := 0
-	isChosen := func(info fs.FileInfo) bool {
-		isLarge := info.Size() > smallFileBytes
-		if isLarge {
-			largeFiles++
-		}
-		isQuiet := time.Since(info.ModTime()).Abs() >= quietTime
-		return isQuiet && (!isLarge || largeFiles > heldFilesMax)
-	}
 	for _, v := range m.volumes {
 		if v.isUnchanged || v.mount.Mode == volume.Results {
 			continue
 		}
-		if err := v.upload.SendAhead(isChosen); err != nil {
+		if err := v.upload.SendAhead(quietTime); err != nil {
 			return err
 		}
 	}

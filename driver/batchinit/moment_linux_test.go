@@ -2,6 +2,7 @@ package batchinit
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -71,7 +72,7 @@ func (r *rig) snapshots(meanwhile func()) (files map[string]string, outcome volu
 func (r *rig) writeNoise(name string, size int64) {
 	testkit.NoError(r.t, os.MkdirAll(filepath.Dir(r.Root+name), 0o755))
 	f := testkit.Must(os.Create(r.Root + name))
-	testkit.Must(io.CopyN(f, rand.NewChaCha8([32]byte{}), size))
+	testkit.Must(io.CopyN(f, rand.NewChaCha8(sha256.Sum256([]byte(name))), size))
 	testkit.NoError(r.t, f.Close(), os.Chtimes(f.Name(), time.Time{}, time.Now().Add(-time.Minute)))
 }
 
@@ -87,19 +88,25 @@ func TestR1_OnePauseTakesARealCommandsFiles(t *testing.T) {
 }
 
 func TestR1_ALargeFileIsSavedAsItWasInThePause(t *testing.T) {
-	for _, file := range []string{"/checkpoint/large", workDir + "/large"} {
-		r := newRig(t)
-		r.writeNoise(file, smallFileBytes+1)
-		next := r.start("f=." + file + "; step; printf a 1<>$f; step; printf b 1<>$f; step; printf c 1<>$f")
-		if _, _, err := r.snapshots(next); !errors.As(err, new(dirstream.OverwrittenError)) {
-			t.Fatalf("%s: got %v, want it to be read after the pause, and found changed", file, err)
+	r := newRig(t)
+	r.writeNoise("/checkpoint/large", smallFileBytes+1)
+	next := r.start("for byte in a b c; do step; printf $byte 1<>checkpoint/large; done")
+	if _, _, err := r.snapshots(next); !errors.As(err, new(dirstream.OverwrittenError)) {
+		t.Fatalf("got %v, want the file to be read after the pause, and found changed", err)
+	}
+	for range 2 {
+		want := string(testkit.Must(os.ReadFile(r.Root + "/checkpoint/large")))
+		files, _, err := r.snapshots(next)
+		if got := files["checkpoint/large"]; err != nil || got != want {
+			t.Errorf("got %v and %.5q, want %.5q", err, got, want)
 		}
-		for range 2 {
-			want := string(testkit.Must(os.ReadFile(r.Root + file)))
-			files, _, err := r.snapshots(next)
-			if got := files["large"] + files["checkpoint/large"]; err != nil || got != want {
-				t.Errorf("%s: got %v and %.5q, want %.5q", file, err, got, want)
-			}
+	}
+}
+
+func TestOnlyASignalsExitCodeCountsAsAKill(t *testing.T) {
+	for exit, want := range map[int]bool{1: false, 139: true, 192: true, 193: false, 255: false} {
+		if got := (&guard{Files: newRig(t).Files}).judge(exit); (got.Torn != "") != want {
+			t.Errorf("%d: got %+v", exit, got)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func serveRun(verb, argument string) error {
 	case SaveVolume:
 		var skipped string
 		skipped, err = taskFiles().SaveVolume(argument, os.Stdin, io.MultiWriter(os.Stdout, reporter))
-		if skipped != "" {
+		if skipped != "" && err == nil {
 			err = serveRun(Say, "the previous checkpoint stays: "+skipped)
 		}
 	case SaveVolumes:

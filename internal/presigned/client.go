@@ -40,6 +40,8 @@ type Link struct {
 	Transport func(roots *x509.CertPool) http.RoundTripper
 	Bandwidth Bandwidth
 	Patience  time.Duration // how long a failing request is repeated
+	// ReuseSignature is how long repetitions share a signature. Each one for a volume counts against the quota.
+	ReuseSignature time.Duration
 	// RepeatsRefusals is for a bucket whose operator may still fix its key or its policy.
 	RepeatsRefusals bool
 	// Delayed is told again and again of a request that has failed or been silent since some time. The cause is nil
@@ -147,21 +149,28 @@ type Call struct {
 	Receive func(resp *http.Response, prefix string) error
 }
 
-// Do repeats a call, each time with a new signature, until it succeeds, is refused, or has failed for too long.
+// tries is what one try of a call leaves to the next.
+type tries struct {
+	failingSince time.Time
+	signature    *signature
+	signedAt     time.Time
+}
+
+// Do repeats a call until it succeeds, is refused, or has failed for too long.
 func (c *Client) Do(ctx context.Context, call Call) error {
-	var failingSince time.Time
+	var past tries
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
-		err := c.try(ctx, call, failingSince)
-		if !failingSince.IsZero() && c.Delayed != nil {
-			c.Delayed(failingSince, err)
+		err := c.try(ctx, call, &past)
+		if !past.failingSince.IsZero() && c.Delayed != nil {
+			c.Delayed(past.failingSince, err)
 		}
 		if err == nil || !c.repeats(err) {
 			return err
 		}
-		if failingSince.IsZero() {
-			failingSince = time.Now()
+		if past.failingSince.IsZero() {
+			past.failingSince = time.Now()
 		}
-		if time.Since(failingSince) > c.Patience {
+		if time.Since(past.failingSince) > c.Patience {
 			return Finalf("gave up after %v: %w", c.Patience, err)
 		}
 		select {
@@ -197,16 +206,20 @@ func (c *Client) watchSilence(ctx context.Context, failingSince time.Time) *time
 }
 
 // Try makes a call once.
-func (c *Client) Try(ctx context.Context, call Call) error { return c.try(ctx, call, time.Time{}) }
+func (c *Client) Try(ctx context.Context, call Call) error { return c.try(ctx, call, &tries{}) }
 
-func (c *Client) try(ctx context.Context, call Call, failingSince time.Time) error {
+func (c *Client) try(ctx context.Context, call Call, past *tries) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := c.watchSilence(ctx, failingSince)
-	s, err := c.sign(ctx, call.Request)
-	if err != nil {
-		return err
+	silence := c.watchSilence(ctx, past.failingSince)
+	if time.Since(past.signedAt) >= c.ReuseSignature {
+		signed, err := c.sign(ctx, call.Request)
+		if err != nil {
+			return err
+		}
+		past.signature, past.signedAt = signed, time.Now()
 	}
+	s := past.signature
 	watchdog := time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("no data was transferred for %v", stallMax)) })
 	defer watchdog.Stop()
 

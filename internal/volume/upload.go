@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"time"
 )
 
 // wasteMin is how much of a pack must be unused before its other pieces move to a new one, which frees the old one.
@@ -23,8 +24,9 @@ type ObjectHeader struct {
 
 // Outcome ends a stream with the objects of several uploads. It follows an empty ObjectHeader, in JSON.
 type Outcome struct {
-	Skipped  string // why the files aren't fit for snapshots now; the stream then has no manifest
-	Salvaged string // why no command may resume from the snapshots
+	Skipped    string // why the files aren't fit for snapshots now; the stream then has no manifest
+	Torn       string // why /checkpoint is left out
+	IsSalvaged bool   // no command may resume from the snapshots
 }
 
 // Write ends the stream.
@@ -76,11 +78,11 @@ func (c *Copy) BeginUpload(request io.Reader, out io.Writer) (*Upload, error) {
 	return &Upload{Copy: c, Out: out, number: h.Number}, nil
 }
 
-// SendAhead sends the chosen files, so that Capture has less to do while their writers are paused. It stops at the first
-// file that vanishes.
-func (u *Upload) SendAhead(isChosen func(fs.FileInfo) bool) error {
+// SendAhead sends the files that haven't changed for a while, so that Capture has less to do while their writers are
+// paused. It stops at the first file that vanishes.
+func (u *Upload) SendAhead(quiet time.Duration) error {
 	err := u.walk(func(e Entry, info fs.FileInfo) error {
-		if e.Stamp == 0 || !u.mustRead(e) || !isChosen(info) {
+		if e.Stamp == 0 || time.Since(info.ModTime()).Abs() < quiet {
 			return nil
 		}
 		_, err := u.send(e, info)

@@ -64,11 +64,6 @@ func (vs *volumes) prepareResults(o *frame.JobOptions, m volume.Mount, d *destin
 	if d.Checkpoint != "" {
 		o.Checkpoint, o.ResultDirs = "", append(o.ResultDirs, bucket.Checkpoint)
 	}
-	for _, flag := range o.ResultDirs {
-		if err := checkDetachedDir(flag, vs.in.CLI.String(flag), o.MemoryMiB); err != nil {
-			return err
-		}
-	}
 	if _, err := vs.list(m.Name); frame.ExitCode(err) != frame.ExitNotFound && err != nil { // says if the region has no bucket
 		return err
 	}
@@ -126,9 +121,15 @@ func (r *runRecords) fetchResults(name string) error {
 			out = filepath.Join(out, filepath.Base(filepath.Clean("/"+path.Base(run.Name))))
 		}
 		ended := &endedRun{name: run.Name, mount: mounts[i], hasSucceeded: run.State == joulev1.RunSucceeded}
-		wasAttached := job.Meta[volume.RescueMeta] != ""
-		ended.mustHaveFiles = ended.hasSucceeded && !wasAttached
-		if err := fetchResultsOf(r.in, ended, wasAttached, out); err != nil {
+		ended.mustHaveFiles = ended.hasSucceeded
+		if job.Meta[volume.RescueMeta] != "" {
+			ended.mustHaveFiles, ended.rescuedBy = false, lastLease(run)
+			ended.seemsFetched = run.Files.GetDetail() == ""
+			if ended.rescuedBy == 0 {
+				continue
+			}
+		}
+		if err := fetchResultsOf(r.in, ended, out); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", run.Name, err))
 		}
 	}
@@ -160,20 +161,33 @@ type endedRun struct {
 	mount         volume.Mount
 	to            destination
 	hasSucceeded  bool
-	mustHaveFiles bool // an empty volume is an error
+	mustHaveFiles bool   // an empty volume is an error
+	rescuedBy     uint64 // for an attached run, the only lease whose snapshots count
+	seemsFetched  bool   // its host has reported nothing unusual
 }
 
-func fetchResultsOf(in *frame.Invocation, run *endedRun, wasAttached bool, out string) error {
+// lastLease returns that of the last attempt that has started, or 0.
+func lastLease(run *joulev1.Run) uint64 {
+	for _, attempt := range slices.Backward(run.Attempts) {
+		if attempt.StartedUnixMs != 0 {
+			return attempt.LeaseId
+		}
+	}
+	return 0
+}
+
+func fetchResultsOf(in *frame.Invocation, run *endedRun, out string) error {
 	vs, err := dialVolumes(in)
 	if err != nil {
 		return err
 	}
-	if wasAttached { // its volume exists only if `joule run` hasn't got the files
+	if run.rescuedBy != 0 { // the volume exists only if `joule run` hasn't got the files
 		_, err := vs.list(run.mount.Name)
-		if frame.ExitCode(err) == frame.ExitUnavailable {
-			in.Hint("%s: can't look for files that joule run didn't fetch: %v", run.name, err)
+		if err != nil && run.seemsFetched { // its exit code needs no bucket
+			return nil
 		}
-		if err != nil {
+		hasNoBucket := frame.ExitCode(err) == frame.ExitInsufficient
+		if hasNoBucket || frame.ExitCode(err) == frame.ExitNotFound {
 			return nil
 		}
 	}
@@ -200,7 +214,12 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	last, sound := run.mount, run.mount
 	for _, v := range found.GetVolumes() {
 		for _, s := range v.Snapshots {
-			last.Snapshot = max(last.Snapshot, s.Id)
+			if run.rescuedBy != 0 && s.LeaseId != run.rescuedBy {
+				continue
+			}
+			if s.LeaseId != 0 || run.hasSucceeded { // otherwise it is the checkpoint that was sent from here
+				last.Snapshot = max(last.Snapshot, s.Id)
+			}
 			if !s.Salvaged {
 				sound.Snapshot = s.Id
 			}

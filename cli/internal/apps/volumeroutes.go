@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -39,7 +40,9 @@ type afterRun func(hasSucceeded bool) error
 func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) (afterRun, error) {
 	writesVolumes := o.Mounts.AnySaved()
 	if writesVolumes && bucket.IsURL(o.Checkpoint) {
-		o.ResumeVolume = volume.Mount{Name: newResultsName(), Path: "/" + bucket.Checkpoint, Mode: volume.Results}.String()
+		if err := prepareResume(in, o); err != nil {
+			return nil, err
+		}
 	}
 	m, d := resultsMount(o)
 	isInRegion := o.Detach || writesVolumes && d.Checkpoint != ""
@@ -55,6 +58,14 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 	if err != nil {
 		return nil, err
 	}
+	for flag, dir := range map[string]string{bucket.Out: d.Out, bucket.Checkpoint: d.Checkpoint} {
+		if dir == "" || o.Detach {
+			continue
+		}
+		if err := os.MkdirAll(dir, 0o777); err != nil { // before anything is paid for
+			return nil, frame.Invalidf("", "--%s %q: %v", flag, dir, err)
+		}
+	}
 	if err := vs.prepareResults(o, m, &run.to); err != nil {
 		return nil, err
 	}
@@ -65,14 +76,54 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 	}, nil
 }
 
+// prepareResume gives a checkpoint in the customer's bucket a second copy beside the volumes. It may take only a small
+// share of the free quota, because replaced snapshots count for some minutes.
+func prepareResume(in *frame.Invocation, o *frame.JobOptions) error {
+	const share = 32
+	vs, err := dialVolumesOfRun(in, o)
+	if err != nil {
+		return err
+	}
+	all, err := vs.list("")
+	if err != nil {
+		return err
+	}
+	o.ResumeVolume = volume.Mount{Name: newResultsName(), Path: "/" + bucket.Checkpoint, Mode: volume.Results}.String()
+	o.ResumeBytesMax = max((int64(all.QuotaBytes)-int64(all.StoredBytes))/share, 1)
+	return nil
+}
+
+// leaseOf returns the lease of a run's allocation.
+func leaseOf(in *frame.Invocation, job, alloc string) (uint64, error) {
+	records, err := dialRuns(in)
+	if err != nil {
+		return 0, err
+	}
+	runs, err := records.current(job, false)
+	if err != nil {
+		return 0, err
+	}
+	for _, attempt := range runs[0].Attempts {
+		if attempt.AllocId == alloc && attempt.LeaseId != 0 {
+			return attempt.LeaseId, nil
+		}
+	}
+	return 0, fmt.Errorf("the record of %s has no lease of allocation %s", job, alloc)
+}
+
 // prepareRescue lets the host store the results that this process doesn't fetch in time, as when its machine sleeps (rule R3).
 func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) afterRun {
 	destination{Out: run.to.Out}.remember(in, run.mount.Name) // for `joule wait`, if this process is killed
 	wasNeeded := false
 	o.RescueVolume = run.mount.String()
-	o.FetchRescued = func(checkpointNames []string) error {
+	o.FetchRescued = func(job, alloc string, checkpointNames []string) error {
 		wasNeeded, run.mustHaveFiles, run.to.CheckpointNames = true, true, checkpointNames
 		vs, err := dialVolumesOfRun(in, o)
+		if err != nil {
+			return err
+		}
+		run.name = job
+		run.rescuedBy, err = leaseOf(in, job, alloc)
 		if err != nil {
 			return err
 		}

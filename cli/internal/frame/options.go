@@ -79,8 +79,9 @@ type JobSpec struct {
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
 	ResumeVolume, RescueVolume string // as in batchinit.Config
-	// FetchRescued fetches the results from RescueVolume. It is given the entries that the local checkpoint has from the task.
-	FetchRescued func(checkpointNames []string) error
+	ResumeBytesMax             int64  // the same
+	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
+	FetchRescued func(job, alloc string, checkpointNames []string) error
 
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known

@@ -42,12 +42,15 @@ func (r *Run) restoreCheckpoint(ctx context.Context) error {
 	if r.state.Checkpoint != "" { // an earlier hostd has done it
 		return nil
 	}
-	if err := r.checkCheckpointsWritable(ctx); err != nil || r.resumesFromVolume() {
+	if err := r.checkCheckpointsWritable(ctx); err != nil {
 		return err
 	}
 	newest, savedOuts, err := r.newestCheckpoints(ctx)
 	if err != nil {
 		return err
+	}
+	if v := r.resumeVolume(); v != nil && v.isNewerThan(newest) { // it belongs to the volumes' snapshots (rule R1)
+		return v.download(ctx)
 	}
 	for _, archive := range newest {
 		err = r.restore(ctx, archive, savedOuts)

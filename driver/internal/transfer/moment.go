@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
@@ -56,12 +57,16 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 			return saved, err
 		}
 		remotes = append(remotes, &v.Volume)
-		requests = append(requests, batchinit.VolumeRequest{Mount: v.mount, IsCurrent: v.isCurrent, HasEnded: hasEnded})
+		request := batchinit.VolumeRequest{Mount: v.mount, IsCurrent: v.isCurrent, HasEnded: hasEnded}
+		if v.isForResume() {
+			request.BytesMax = r.Config.ResumeBytesMax
+		}
+		requests = append(requests, request)
 	}
 	began := time.Now()
 	saved, err := remote.UploadAll(ctx, remotes, r.peer(batchinit.SaveVolumes, requests))
 	if batchinit.IsUnknownRequest(err) {
-		return saved, r.saveFromOlderInit(ctx, remotes, requests)
+		err = r.saveFromOlderInit(ctx, remotes, requests)
 	}
 	if err == nil && saved.Skipped != "" {
 		return saved, errors.New(saved.Skipped)
@@ -72,15 +77,25 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 			v.active = time.Time{}
 		}
 	}
-	if len(saved.Snapshots) > 0 {
+	r.reportMoment(ctx, saved, began)
+	return saved, err
+}
+
+func (r *Run) reportMoment(ctx context.Context, saved remote.Saved, began time.Time) {
+	resume := r.resumeVolume()
+	lacksCheckpoint := resume != nil && resume.Head.GetFiles() == 0
+	if len(saved.Snapshots) > 0 && !lacksCheckpoint {
 		r.reporter.savedAt(began)
 	}
-	return saved, err
+	if lacksCheckpoint && saved.Snapshots[resume.Name] != nil && !saved.IsSalvaged {
+		r.say(ctx, "/checkpoint and /out exceed %d MiB, so they are saved only in your bucket: after a move, the volumes may be newer than they are", r.Config.ResumeBytesMax>>20)
+	}
 }
 
 // saveFromOlderInit takes one volume after the other, from a task that release 0.6 has started.
 func (r *Run) saveFromOlderInit(ctx context.Context, volumes []*remote.Volume, requests []batchinit.VolumeRequest) error {
 	for i, v := range volumes {
+		requests[i].IsCurrent = false // that init doesn't say whether it has skipped a snapshot
 		if err := v.Upload(ctx, r.peer(batchinit.SaveVolume, requests[i])); err != nil {
 			return err
 		}
@@ -90,6 +105,16 @@ func (r *Run) saveFromOlderInit(ctx context.Context, volumes []*remote.Volume, r
 
 // saveVolumes takes snapshots of a running command's volumes.
 func (r *Run) saveVolumes(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		for !r.Ended() && machine.Sleep(ctx, pollEvery) {
+			r.reporter.commandRuns()
+		}
+		if r.Config.BucketOut { // an outage of the region's bucket must not hold back results that go to the customer's
+			cancel()
+		}
+	}()
 	if _, err := r.saveMoment(ctx, r.savedVolumes(false), false); err != nil {
 		return fmt.Errorf("no new snapshot was saved: %w", err)
 	}
@@ -113,8 +138,8 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 	if err != nil {
 		return fmt.Errorf("the last snapshot wasn't saved: %w", err)
 	}
-	if saved.Salvaged != "" {
-		r.reporter.leftOut(ctx, describeSalvage(saved))
+	if saved.Torn != "" {
+		r.reporter.note(ctx, describeSalvage(saved))
 	}
 	*isStored = true
 	return r.save()
@@ -122,16 +147,19 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 
 // describeSalvage says where the files are that don't belong to the checkpoint.
 func describeSalvage(saved remote.Saved) string {
+	if !saved.IsSalvaged {
+		return "no checkpoint was saved: " + saved.Torn
+	}
 	var names []string
 	for name, snapshot := range saved.Snapshots {
 		if !volume.IsTemporary(name) {
 			names = append(names, fmt.Sprint(name, "@", snapshot.GetId()))
 		}
 	}
-	text := "the previous checkpoint stays: " + saved.Salvaged
+	text := "the previous checkpoint stays: " + saved.Torn
 	if len(names) > 0 {
 		slices.Sort(names)
-		text += "; the volumes stay with it, and their later files are in " + strings.Join(names, ", ")
+		text += "; the volumes keep their snapshots from that checkpoint, and their later files are in " + strings.Join(names, ", ")
 	}
 	return text
 }
@@ -163,6 +191,6 @@ func (r *Run) deliverToClient(ctx context.Context) (isDelivered bool, _ error) {
 	if err := r.storeVolumes(ctx, rescue, &r.state.Rescued); err != nil {
 		return false, err
 	}
-	r.say(ctx, "the results are in the region's bucket, from where joule run or `joule wait` fetches them")
+	r.reporter.note(ctx, "the files that joule run didn't fetch are in volume "+rescue[0].Name)
 	return true, nil
 }

@@ -1,14 +1,18 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/bucket"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -26,7 +30,7 @@ type filesState struct {
 	IsComplete  bool          `json:"complete"`
 	BucketWait  time.Duration `json:"bucket_wait_ns"`
 	Detail      string        `json:"detail"`
-	LeftOut     string        `json:"left_out"` // becomes the last Detail
+	Note        string        `json:"note"` // becomes the last Detail
 }
 
 // reporter tells the task's log and the run's record how far the files are saved (rule R3). It is safe for concurrent use.
@@ -36,7 +40,7 @@ type reporter struct {
 	mu           sync.Mutex
 	files        filesState
 	isLoaded     bool
-	countedUntil time.Time   // the end of the latest delay
+	countedUntil time.Time   // earlier time is counted as a wait, or wasn't one
 	delaySaidAt  time.Time   // zero: none since the last save
 	sent         *filesState // what the servers have
 	sentAt       time.Time
@@ -60,6 +64,11 @@ func (r *reporter) loaded(ctx context.Context) {
 	r.send(ctx)
 }
 
+// commandRuns records that no time until now counts as a wait.
+func (r *reporter) commandRuns() {
+	r.update(func() { r.countedUntil = time.Now() })
+}
+
 // savedAt records that all writes before a time are saved.
 func (r *reporter) savedAt(at time.Time) {
 	r.update(func() { r.files.SavedUnixMs = at.UnixMilli() })
@@ -78,12 +87,12 @@ func (r *reporter) setTrouble(ctx context.Context, trouble string) {
 	}
 }
 
-// delayed is a presigned.Link's Delayed for a bucket that the text names.
-func (r *reporter) delayed(ctx context.Context, bucket string, since time.Time, cause error) {
+// delayed is a presigned.Link's Delayed, with a name for the bucket.
+func (r *reporter) delayed(ctx context.Context, name string, since time.Time, cause error) {
 	if cause == nil || time.Since(since) < delayMin || ctx.Err() != nil {
 		return
 	}
-	trouble := fmt.Sprintf("waiting for %s since %s, so no files are copied: %v", bucket, since.UTC().Format("15:04:05 MST"), cause)
+	trouble := fmt.Sprintf("waiting for %s since %s, so no files are copied: %v", name, since.UTC().Format("15:04:05 MST"), cause)
 	isDue := false
 	r.update(func() {
 		isDue = time.Since(r.delaySaidAt) >= sayAgainAfter
@@ -99,8 +108,11 @@ func (r *reporter) delayed(ctx context.Context, bucket string, since time.Time, 
 
 // delayedByRegion also counts the time in which no command ran. Delays that overlap count once.
 func (r *reporter) delayedByRegion(ctx context.Context, since time.Time, cause error) {
+	refusal, isRefusal := errors.AsType[*bucket.Refusal](cause)
+	mayBeTasksFault := isRefusal && refusal.Status == http.StatusBadRequest // as with a wrong MD5
 	r.update(func() {
-		if !r.isLoaded || r.run.Ended() {
+		isIdle := !r.isLoaded || r.run.Ended()
+		if isIdle && !mayBeTasksFault {
 			r.files.BucketWait += min(time.Since(since), time.Since(r.countedUntil))
 		}
 		r.countedUntil = time.Now()
@@ -108,18 +120,16 @@ func (r *reporter) delayedByRegion(ctx context.Context, since time.Time, cause e
 	r.delayed(ctx, "the region's bucket", since, cause)
 }
 
-// leftOut records the first thing that the last save has left out on purpose.
-func (r *reporter) leftOut(ctx context.Context, text string) {
-	if r.current().LeftOut == "" {
-		r.update(func() { r.files.LeftOut = text })
-		r.run.say(ctx, "%s", text)
-	}
+// note tells what is unusual about the last save. The record keeps the first note.
+func (r *reporter) note(ctx context.Context, text string) {
+	r.update(func() { r.files.Note = cmp.Or(r.files.Note, text) })
+	r.run.say(ctx, "%s", text)
 }
 
 // complete sends the last report of a task whose last files are saved.
 func (r *reporter) complete(ctx context.Context, ended time.Time) {
 	r.update(func() {
-		r.files.IsComplete, r.files.SavedUnixMs, r.files.Detail = true, ended.UnixMilli(), r.files.LeftOut
+		r.files.IsComplete, r.files.SavedUnixMs, r.files.Detail = true, ended.UnixMilli(), r.files.Note
 	})
 	r.send(ctx)
 }

@@ -212,13 +212,17 @@ func (r *Run) saveRunning(ctx context.Context) error {
 func (r *Run) store(ctx context.Context) error {
 	r.s3.Patience = storePatience
 	ended := time.Now()
-	volumesErr := r.storeVolumes(ctx, r.savedVolumes(true), &r.state.VolumesStored)
 	var postponed bool
 	var checkpointErr, outErr error
+	isOutFirst := r.Config.BucketOut && r.Config.Mounts().AnySaved() && !r.Stopping() // the volumes may wait until the task ends
+	if isOutFirst {
+		outErr = repeat(ctx, r.storeOutput)
+	}
+	volumesErr := r.storeVolumes(ctx, r.savedVolumes(true), &r.state.VolumesStored)
 	if volumesErr == nil {
 		postponed, checkpointErr = r.saveLastCheckpoint(ctx, batchinit.SaveRequest{ResultsNext: r.hasOut()})
 	}
-	if r.Config.BucketOut {
+	if r.Config.BucketOut && !isOutFirst {
 		outErr = repeat(ctx, r.storeOutput)
 	}
 	isDelivered, clientErr := r.deliverToClient(ctx)
@@ -255,7 +259,7 @@ func (r *Run) saveLastCheckpoint(ctx context.Context, request batchinit.SaveRequ
 		return false, fmt.Errorf("--checkpoint: %w", err)
 	}
 	if answer.Skipped != "" {
-		r.reporter.leftOut(ctx, "the previous checkpoint stays: "+answer.Skipped)
+		r.reporter.note(ctx, "the previous checkpoint stays: "+answer.Skipped)
 	}
 	return answer.Postponed, nil
 }

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
@@ -40,7 +41,7 @@ func (r *Run) mountVolumes(ctx context.Context, mounts string) (volumes []*mount
 	parsed, _ := volume.ParseMounts(mounts) // the servers grant nothing that is malformed
 	for _, m := range parsed.Volumes() {
 		v := &mounted{run: r, mount: m}
-		link := presigned.Link{Transport: r.Transport, Bandwidth: r.Bandwidth, Patience: storePatience,
+		link := presigned.Link{Transport: r.Transport, Bandwidth: r.Bandwidth, Patience: storePatience, ReuseSignature: bucket.SignatureLife / 2,
 			Delayed: func(since time.Time, cause error) { r.reporter.delayedByRegion(ctx, since, cause) }}
 		if v.hasFallback() {
 			link.Patience = fallbackPatience
@@ -96,9 +97,22 @@ func (v *mounted) isOnlyOut() bool {
 // isForResume reports whether the volume has a second copy of a checkpoint in the customer's bucket.
 func (v *mounted) isForResume() bool { return v.mount.String() == v.run.Config.ResumeVolume }
 
-// resumesFromVolume reports whether an earlier attempt has left such a copy, which belongs to the volumes' snapshots.
-func (r *Run) resumesFromVolume() bool {
-	return slices.ContainsFunc(r.volumes, func(v *mounted) bool { return v.isForResume() && v.Head != nil })
+// resumeVolume returns that volume, or nil.
+func (r *Run) resumeVolume() *mounted {
+	i := slices.IndexFunc(r.volumes, (*mounted).isForResume)
+	if i < 0 {
+		return nil
+	}
+	return r.volumes[i]
+}
+
+// isNewerThan reports whether the volume has a checkpoint, and no later lease has written one of the archives, which come
+// newest first. Such a lease may be another run's, or on a host of release 0.6.
+func (v *mounted) isNewerThan(archives []listed) bool {
+	if v.Head.GetFiles() == 0 {
+		return false
+	}
+	return len(archives) == 0 || archives[0].Key <= bucket.CheckpointName(time.UnixMilli(v.Head.CreatedUnixMs), v.Head.LeaseId)
 }
 
 // peer makes a request of the task's init.
@@ -119,12 +133,16 @@ func (v *mounted) load(ctx context.Context) (err error) {
 	} else {
 		err = v.Choose(ctx, v.mount.Snapshot)
 	}
-	if err != nil || v.isOnlyOut() || v.isForResume() && v.Head == nil {
+	if err != nil || v.isOnlyOut() || v.isForResume() {
 		return err
 	}
+	return v.download(ctx)
+}
+
+func (v *mounted) download(ctx context.Context) error {
 	shown := v.run.newProgress(v.mount.Path)
 	v.Moved = func(bytes int) { shown.add(ctx, bytes) }
-	err = v.restore(ctx)
+	err := v.restore(ctx)
 	v.isCurrent = err == nil && v.mount.Mode != volume.Results
 	v.run.Log.Info("volume restored", "path", v.mount.Path, "snapshot", v.Head.GetId(), "downloaded_bytes", shown.bytes, "error", err)
 	return err

@@ -73,7 +73,7 @@ func UploadAll(ctx context.Context, volumes []*Volume, peer Peer) (saved Saved, 
 	if err != nil || len(parts) == 0 {
 		return saved, err
 	}
-	snapshots, err := commit(ctx, parts, saved.Salvaged != "")
+	snapshots, err := commit(ctx, parts, saved.IsSalvaged)
 	saved.Snapshots = map[string]*joulev1.VolumeSnapshot{}
 	for i, s := range parts {
 		s.upload = 0
@@ -81,7 +81,7 @@ func UploadAll(ctx context.Context, volumes []*Volume, peer Peer) (saved Saved, 
 			continue
 		}
 		saved.Snapshots[s.Name] = snapshots[i]
-		if saved.Salvaged == "" {
+		if !saved.IsSalvaged {
 			s.Head = snapshots[i]
 		}
 	}

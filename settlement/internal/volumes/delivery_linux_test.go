@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -62,14 +64,16 @@ func TestR3_AFailingSaveIsInTheLogWithinAMinute(t *testing.T) {
 }
 
 func TestR3_AHostDeliversForAsLongAsItsTaskLives(t *testing.T) {
-	duringEachOutage(t, initPatience-time.Minute, time.Hour, func(task *simTask) {
-		task.wantSuccess()
-		waited := time.Since(task.reached[len(task.steps)-1])
-		reported := time.Duration(task.lastReport().BucketWaitMs) * time.Millisecond
-		if reported > waited || reported < waited-time.Minute {
-			task.t.Errorf("it has waited for %v, and reports %v", waited, reported)
-		}
-	})
+	for _, saveEvery := range []time.Duration{time.Second, time.Hour} {
+		duringEachOutage(t, initPatience-time.Minute, saveEvery, func(task *simTask) {
+			task.wantSuccess()
+			waited := time.Since(task.reached[len(task.steps)-1])
+			reported := time.Duration(task.lastReport().BucketWaitMs) * time.Millisecond
+			if reported > waited || reported < waited-time.Minute {
+				task.t.Errorf("it has waited for %v, and reports %v", waited, reported)
+			}
+		})
+	}
 }
 
 func TestR3_AnOutageBesideARunningCommandIsNoWait(t *testing.T) {
@@ -155,5 +159,103 @@ func TestAJointCommitReachesOnlyTheJobsVolumes(t *testing.T) {
 			Commits: []*joulev1.VolumeStep{{Volume: "secret", Upload: secret.Id, Manifest: secret.Manifest}}}
 		_, err := w.Step(w.t.Context(), acme, w.task("attic", "work:/work"), step)
 		w.refuses(err, `doesn't mount volume "secret"`)
+	})
+}
+
+func TestR1_AVolumeWaitsForAnotherOnesLongUpload(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		task := w.task("attic", "small:/small,large:/large")
+		small := w.as(acme, task, "small")
+		testkit.NoError(w.t, small.Begin(w.t.Context()))
+		for i := range 3 {
+			testkit.NoError(w.t, w.write(w.as(acme, task, "large"), files{"a": fmt.Sprint(i)}))
+			w.cleanUpAfter(uploadIdleMax / 2)
+		}
+		testkit.NoError(w.t, small.Upload(w.t.Context(), sending(w.dirWith(files{"a": "1"}))))
+	})
+}
+
+// runFor cuts the power of a new task after a time, and returns the first and the last of its steps.
+func (s *simulation) runFor(life time.Duration) (_ *simTask, first, last int) {
+	task := s.startTask()
+	time.Sleep(life)
+	task.end(exitKilled)
+	task.workers.Wait()
+	steps := slices.Sorted(maps.Keys(task.reached))
+	return task, steps[0], steps[len(steps)-1]
+}
+
+// writeOnlyCheckpoints makes the program one that leaves its other files alone.
+func (s *simulation) writeOnlyCheckpoints() {
+	for i := 1; i < len(s.steps); i++ {
+		s.steps[i], s.states[i] = s.steps[i][:1], maps.Clone(s.states[0])
+		s.steps[i][0].applyTo(s.states[i])
+	}
+}
+
+func TestR1_ANewerArchiveWinsOverItsCopyInTheRegion(t *testing.T) {
+	for name, change := range map[string]func(*batchinit.Config){
+		"a host of 0.6": func(c *batchinit.Config) { c.ResumeVolume = "" },
+		"too large":     func(c *batchinit.Config) { c.ResumeBytesMax = 1 },
+	} {
+		simulate(t, 1, func(s *simulation) {
+			s.config.VolumesEvery = time.Second
+			s.useOwnBucket()
+			s.writeOnlyCheckpoints()
+			s.steps[1] = append(s.steps[1], operation{"overwrite", "checkpoint/more", "x"})
+			for _, state := range s.states[1:] {
+				state["checkpoint/more"] = "x"
+			}
+			usual := s.config
+			_, _, old := s.runFor(15 * time.Second)
+			change(&s.config)
+			second, _, _ := s.runFor(20 * time.Second)
+			s.config = usual
+			_, first, _ := s.runFor(10 * time.Second)
+			if first <= old+1 || second.hasSaid("only in your bucket") != (name == "too large") {
+				s.t.Errorf("%s: the first host reached step %d, the third began with %d, and the second said %q", name, old, first, second.said)
+			}
+		})
+	}
+}
+
+func TestR3_ResultsForTheCustomersBucketNeedNoOtherOne(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config = batchinit.Config{Volumes: "work:/work:rw", VolumesEvery: time.Second, BucketOut: true}
+		s.steps[1] = append(s.steps[1], operation{"overwrite", "out/model", "x"})
+		s.steps[9] = append(s.steps[9], operation{"overwrite", "work/late", "x"})
+		task := s.startTask()
+		time.Sleep(5 * time.Second)
+		s.beginOutage(time.Hour, http.StatusServiceUnavailable)
+		if exit := task.wait(); exit != batchinit.ExitIncomplete {
+			s.t.Errorf("got exit code %d", exit)
+		}
+		own := &bucket.Client{Key: s.key, Bucket: "own", Transport: s.s3}
+		testkit.NoError(s.t, own.Call(s.ctx, bucket.Request{Method: http.MethodGet, Object: "out/model"}, nil, nil))
+	})
+}
+
+// A job can send data that the bucket refuses, and claim that its command has ended.
+func TestR3_RefusedDataEarnsNoRefundAndFillsNoQuota(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config, s.servers = batchinit.Config{Volumes: "run.1:/checkpoint:results", VolumesEvery: time.Hour}, []*Store{s.Store}
+		task := s.startTask()
+		time.Sleep(5 * time.Second)
+		s.beginOutage(time.Hour, http.StatusBadRequest)
+		task.wait()
+		if counted, _ := s.used(); task.lastReport().BucketWaitMs != 0 || counted > 40*objectBytesMin {
+			s.t.Errorf("got %v, and %d bytes against the quota", task.lastReport(), counted)
+		}
+	})
+}
+
+func TestR3_TheRecordSaysThatAFirstCheckpointWasDropped(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		task := s.startTask()
+		task.mustCrash.Store(true)
+		task.wait()
+		if report := task.lastReport(); !strings.Contains(report.Detail, "no checkpoint was saved") {
+			s.t.Errorf("got %v", report)
+		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"hash/fnv"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"strconv"
@@ -24,10 +25,11 @@ import (
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/testseed"
+	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-var simulatedRuns = flag.Uint64("runs", 40, "how many seeds TestSimulatedRuns tries")
+var simulatedRuns = flag.Uint64("runs", 30, "how many seeds TestSimulatedRuns tries")
 
 // TestSimulatedRuns checks rules R1 to R3. Random programs run on hosts that lose power, are cut off or drained, while
 // hostd, the servers and the bucket fail at random steps. A seed fixes the program and the hosts' faults. The other
@@ -38,10 +40,11 @@ func TestSimulatedRuns(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			simulate(t, seed, func(s *simulation) {
 				s.faultScale = pick(s.random, 0, 1, 2)
-				s.writeTimeMax = pick(s.random, time.Millisecond, 4*time.Second)
+				s.writeTimeMax = pick(s.random, time.Millisecond, 5*time.Second)
 				if s.random.IntN(4) == 0 {
 					s.useOwnBucket()
 				}
+				s.checksCommits = true
 				s.runToItsEnd()
 			})
 		})
@@ -61,6 +64,7 @@ type simulation struct {
 	faultScale                                   int
 	writeTimeMax, restartTime                    time.Duration // of a write to hostd; of hostd
 	hasOlderInit, hasOlderServers, clientFetches bool
+	checksCommits                                bool
 
 	tasks       sync.WaitGroup
 	keptCopies  chan string
@@ -77,7 +81,7 @@ func simulate(t *testing.T, seed uint64, test func(*simulation)) {
 		ctx, stop := context.WithCancel(w.t.Context())
 		s := &simulation{world: w, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), ctx: ctx, keptCopies: make(chan string, 3),
 			record: &joulev1.Run{}, writeTimeMax: time.Millisecond, restartTime: 3 * time.Second}
-		s.program = newProgram(s.random)
+		s.program = newProgram(s.random, 30)
 		s.config = batchinit.Config{Volumes: "data:/data:rw,work:/work:rw,run.1:/checkpoint:results", VolumesEvery: between(s.random, time.Second, 15*time.Second)}
 		w.put("work", files{"a": "given", "array": "0000"})
 		for range 2 {
@@ -153,13 +157,13 @@ func (s *simulation) runToItsEnd() {
 		}
 	})
 	var overwritten atomic.Bool
-	const attemptsMax = 30
-	for faults := s.random.IntN(8); len(s.allocs) < attemptsMax && !s.t.Failed(); faults-- {
+	const attemptsMax = 40
+	for faults := s.random.IntN(20); len(s.allocs) < attemptsMax && !s.t.Failed(); faults-- {
 		t := s.startTask()
 		alloc := &api.AllocationListStub{ID: t.lease.Alloc, DesiredStatus: api.AllocDesiredStatusRun, TaskStates: map[string]*api.TaskState{"main": {StartedAt: time.Now()}}}
 		s.allocs = append(s.allocs, alloc)
 		hadLongOutage := time.Until(time.Unix(0, s.outageUntil.Load())) > 0
-		if faults > 0 && machine.Sleep(t.ctx, between(s.random, 0, 40*time.Second)) {
+		if faults > 0 && machine.Sleep(t.ctx, between(s.random, 0, 2*s.config.VolumesEvery+8*s.writeTimeMax)) {
 			hadLongOutage = s.disturb(t, alloc) || hadLongOutage
 		}
 		if faults <= 0 && s.random.IntN(3) == 0 {
@@ -253,22 +257,36 @@ func (t *simTask) lastReport() (report *joulev1.RunFiles) {
 
 // stored returns the files of the volumes' newest snapshots, with or without salvaged ones.
 func (s *simulation) stored(withSalvaged bool) files {
-	dirs := map[string]string{}
-	for key, name := range map[string]string{"": "run.1", "data": "data", "work": "work"} {
-		found, _ := s.List(s.ctx, acme, name) // it may not exist yet
-		var newest uint64
-		for _, v := range found.GetVolumes() {
-			for _, snapshot := range v.Snapshots {
-				if !snapshot.Salvaged || withSalvaged && snapshot.LeaseId == s.leases {
-					newest = max(newest, snapshot.Id)
-				}
+	c, _, err := s.load(s.t.Context(), ownerOf(acme))
+	testkit.NoError(s.t, err)
+	found := files{}
+	for dir, name := range map[string]string{"": "run.1", "data/": "data", "work/": "work"} {
+		r := c.findOrAdd(name)
+		newest := r.head()
+		for _, snapshot := range r.Snapshots {
+			if withSalvaged && snapshot.Salvaged && snapshot.LeaseId == s.leases {
+				newest = snapshot
 			}
 		}
-		if newest != 0 {
-			dirs[key] = testkit.Must(s.get(name, newest))
+		if newest == nil {
+			continue
+		}
+		prefix := s.dataPrefix(ownerOf(acme), r)
+		for _, e := range testkit.Must(volume.Decode(s.object(prefix + newest.Manifest))).Entries {
+			for _, p := range e.Pieces {
+				found[dir+e.Name] += string(s.object(prefix + p.Pack.String())[p.Offset:][:p.Length])
+			}
 		}
 	}
-	return readDirs(s.t, dirs)
+	return found
+}
+
+func (s *simulation) object(name string) (data []byte) {
+	testkit.Must(s.call(s.t.Context(), bucket.Request{Method: http.MethodGet, Object: name}, nil, func(resp *http.Response) (err error) {
+		data, err = io.ReadAll(resp.Body)
+		return err
+	}))
+	return data
 }
 
 func (s *simulation) wantFiles(what string, got, want files, except ...string) {

@@ -31,26 +31,39 @@ var programDirs = []string{"checkpoint", "out", "data", "work"}
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
-func newProgram(random *rand.Rand) *program {
+func newProgram(random *rand.Rand, steps int) *program {
 	p := &program{steps: [][]operation{nil}, states: []files{{"work/array": "0000", "work/a": "given"}}}
-	for step := range 10 + random.IntN(30) {
+	style := pick(random, "mixed", "mixed", "array", "queue")
+	for step := range steps {
 		state := maps.Clone(p.states[step])
 		operations := []operation{{"overwrite", stepFile, fmt.Sprint(step + 1)}}
 		state[stepFile] = fmt.Sprint(step + 1)
-		for range 1 + random.IntN(4) {
-			o := randomOperation(random, state)
+		add := func(o operation) {
 			o.applyTo(state)
 			operations = append(operations, o)
+		}
+		// A program that does only a few things meets their rare combinations more often.
+		switch style {
+		case "array": // fills a mapped file in two passes
+			add(randomOperation(random, "append", "data", state))
+			add(randomOperation(random, []string{"map", "unmap", "append"}[step%3], "out", state))
+		case "queue": // writes an item, works on it, and deletes it
+			item := fmt.Sprint("data/item-", step/6)
+			work := operation{"append", "out/log", item}
+			add([]operation{{"append", item, item}, work, work, {"delete", item, ""}, work, work}[step%6])
+		default:
+			for range 1 + random.IntN(4) {
+				add(randomOperation(random, pick(random, "append", "overwrite", "rename", "delete", "map", "unmap"), pick(random, programDirs...), state))
+			}
 		}
 		p.steps, p.states = append(p.steps, operations), append(p.states, state)
 	}
 	return p
 }
 
-func randomOperation(random *rand.Rand, state files) operation {
-	dir := pick(random, programDirs...)
+func randomOperation(random *rand.Rand, kind, dir string, state files) operation {
 	name := func() string { return dir + "/" + pick(random, "a", "b", "caf\xe9/c") }
-	o := operation{pick(random, "append", "overwrite", "rename", "delete", "map", "unmap"), name(), fmt.Sprintf("%04d", random.IntN(10_000))}
+	o := operation{kind, name(), fmt.Sprintf("%04d", random.IntN(10_000))}
 	_, exists := state[o.name]
 	switch {
 	case o.kind == "map" || o.kind == "unmap":

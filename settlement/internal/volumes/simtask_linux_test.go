@@ -68,9 +68,9 @@ func (s *simulation) startTask() *simTask {
 	t := &simTask{simulation: s, lease: s.task("attic", s.config.Volumes+","+s.config.ResumeVolume+","+s.config.RescueVolume),
 		init: batchinit.Files{Root: root, TaskDir: root}, reached: map[int]time.Time{},
 		loaded: make(chan struct{}, 1), exits: make(chan int, 1), restarts: make(chan struct{}, 1)}
-	t.grant = bucket.Grant{Areas: testkit.Must(bucket.AreasOf(map[string]string{"joule_bucket_checkpoint": "s3://own/ckpt"})),
+	t.grant = bucket.Grant{Areas: testkit.Must(bucket.AreasOf(map[string]string{"joule_bucket_checkpoint": "s3://own/ckpt", "joule_bucket_out": "s3://own/out"})),
 		OwnCheckpoint: bucket.CheckpointName(time.Now(), t.lease.Lease)}
-	if len(s.keptCopies) > 0 && s.random.IntN(4) > 0 {
+	if len(s.keptCopies) > s.random.IntN(3) {
 		testkit.NoError(s.t, os.Rename(<-s.keptCopies, root+"/.joule"))
 	}
 	t.process = process{t: s.t, dirs: map[string]string{"checkpoint": root + "/checkpoint", "out": root + "/out"}}
@@ -252,6 +252,9 @@ func (t *simTask) volumeStep(ctx context.Context, encoded []byte) (_ *joulev1.Vo
 		if t.hasOlderServers && err == nil {
 			result.CanCommitAll, result.Committed = false, nil
 		}
+		if t.checksCommits && err == nil && (step.Manifest != "" || len(step.Commits) > 0) && t.standing(lease.Lease) == Running {
+			t.checkMoment("a commit", t.stored(false))
+		}
 		refusal, isRefusal := errors.AsType[*Error](err)
 		isAnswer := serving.Err() == nil && (err == nil || isRefusal && refusal.Reason != unavailable)
 		cancel()
@@ -319,6 +322,10 @@ func (t *simTask) serve(verb, argument string, in io.Reader, out io.Writer) (err
 		_, err = dirstream.Unpack(in, t.init.Root+argument, dirstream.AllLinks)
 	case batchinit.Fingerprint:
 		_, err = io.WriteString(out, testkit.Must(dirstream.Fingerprint(t.init.Root+argument)))
+	case batchinit.GetPlain:
+		return dirstream.PackPlain(out, t.init.Root+argument)
+	case batchinit.ExitCode:
+		_, err = fmt.Fprint(out, t.exit)
 	case batchinit.AwaitFetch:
 		_, err = fmt.Fprint(out, t.clientFetches)
 	case batchinit.Say:

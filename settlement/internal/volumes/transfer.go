@@ -344,10 +344,24 @@ func (st *step) allow(c *catalog, r *record, wanted *joulev1.BucketRequest) (req
 		return request, refuse(insufficient, "the volumes of %s would exceed their quota of %d MiB: `joule volume remove` frees space", st.customer.Name, quota>>20)
 	}
 	u.Bytes, u.Active = u.Bytes+bytes, time.Now()
+	if st.task != nil {
+		c.renewUploads(st.task.Alloc)
+	}
 	r.StoredBytes, r.SignedBytes = r.StoredBytes+bytes, r.SignedBytes+bytes
 	request.Method = http.MethodPut
 	request.Headers = map[string]string{"content-length": fmt.Sprint(o.Size), "content-md5": base64.StdEncoding.EncodeToString(o.MD5[:])}
 	return st.store.guards.Load().Add(request), nil
+}
+
+// renewUploads keeps all of a task's uploads open, because they wait for each other to be committed.
+func (c *catalog) renewUploads(alloc string) {
+	for _, r := range c.Volumes {
+		for _, u := range r.Uploads {
+			if u.Alloc == alloc && !u.IsClosed {
+				u.Active = time.Now()
+			}
+		}
+	}
 }
 
 func counted(o volume.Object) uint64 { return max(uint64(o.Size), objectBytesMin) }
