@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/geo", "internal/startcode", "internal/volume"}
+var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/filetree", "internal/geo", "internal/startcode", "internal/volume"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -81,6 +81,7 @@ var table = map[string]rule{
 	"settlement/internal/admission":   {ours: []string{"internal/dockerkeys", "internal/templatecost", "settlement/money", "settlement/nomad"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/nomad/api"}},
 	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"internal/filetree":               {},
 	"internal/startcode":              {},
 	"internal/runjudge":               {ours: apis[:1], theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/confinement":            {},
@@ -190,7 +191,7 @@ var table = map[string]rule{
 	"internal/presigned":          {ours: []string{apis[0], "internal/bucket"}, theirs: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate"}},
 	"internal/volume":             {theirs: []string{"lukechampine.com/blake3"}},
 	"internal/volume/remote":      {ours: []string{apis[0], "internal/presigned"}},
-	"settlement/internal/volumes": {ours: []string{apis[0], "internal/bucket", "settlement/ledger"}, theirs: []string{"golang.org/x/sync/errgroup", "golang.org/x/sync/singleflight", "google.golang.org/protobuf"}},
+	"settlement/internal/volumes": {ours: []string{apis[0], "internal/bucket", "settlement/ledger"}, theirs: []string{"golang.org/x/sync/errgroup", "golang.org/x/sync/semaphore", "golang.org/x/sync/singleflight", "google.golang.org/protobuf"}},
 	"internal/dotenv":             {},
 	"cli/internal/devbucket":      {ours: []string{"internal/bucket"}, theirs: []string{"github.com/johannesboyne/gofakes3"}},
 	"cli/internal/postgres":       {ours: []string{apis[0], "cli/app", "internal/dbstatus", "internal/pgrules", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/text"}},
@@ -293,7 +294,7 @@ var table = map[string]rule{
 	"cli/internal/mapper":  {ours: apis[:1], theirs: []string{"google.golang.org/protobuf", "golang.org/x/sys/windows", "golang.org/x/text"}},
 	"cli/internal/render":  {ours: []string{apis[0], "cli/output", "settlement/money"}, theirs: []string{"google.golang.org/protobuf"}},
 	"cli/internal/frame":   {ours: role("cli/internal/events", "internal/receipt", "internal/receipt/pinned", "cli/app", "cli/contexts", "cli/sshkey", "driver/hostapi", "driver/join/invitation", "settlement/access", "settlement/csvtext", "settlement/ledger", "settlement/nomad", "settlement/order", "settlement/tlsca", "settlement/wire"), theirs: append([]string{"github.com/hashicorp/nomad/api"}, cliLibraries...)},
-	"cli/internal/apps":    {ours: role("cli/internal/events", "internal/presigned", "internal/volume/remote", "cli/internal/awskey", "cli/internal/remote", "driver/batchinit", "internal/bucket", "cli/internal/postgres", "internal/dbstatus", "internal/pgrules", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/sync/errgroup", "golang.org/x/term"}, cliLibraries...)},
+	"cli/internal/apps":    {ours: role("cli/internal/events", "internal/presigned", "internal/volume/remote", "cli/internal/awskey", "cli/internal/remote", "driver/batchinit", "internal/bucket", "cli/internal/postgres", "internal/dbstatus", "internal/pgrules", "internal/dotenv", "cli/batch", "cli/app", "cli/internal/mapper", "internal/model", "driver/hostapi", "settlement/nomad", "settlement/secrets"), theirs: append([]string{"github.com/moby/patternmatcher", "github.com/mattn/go-shellwords", "github.com/hashicorp/nomad/api", "golang.org/x/sync/errgroup", "golang.org/x/term"}, cliLibraries...)},
 	"cli/internal/remote":  {ours: []string{apis[0], "cli/app", "driver/batchinit", "driver/hostapi", "internal/atomicfile", "settlement/tunnel"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/crypto/ssh"}},
 	"cli/internal/billing": {ours: role("internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/cashier", "settlement/csvtext", "settlement/invoice", "settlement/payee"), theirs: append([]string{"github.com/hashicorp/hcl/v2"}, cliLibraries...)},
 	"cli/internal/hosts":   {ours: role("cli/internal/billing", "driver/hostapi", "driver/join/invitation", "settlement/ledger"), theirs: cliLibraries},

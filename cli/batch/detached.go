@@ -10,6 +10,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // A detached run's local checkpoint travels in a volume. Its directory has the same form as an attached run's, so that
@@ -65,18 +66,14 @@ func PruneCheckpoint(dir string, previous, current []string) error {
 
 // SaveOut stores the named entries of the directory out as a local checkpoint's copy of /out.
 func SaveOut(dir, out string, names []string) error {
-	names = slices.Sorted(slices.Values(names))
+	isNamed := filetree.Skipping(names)
 	var others []string
-	err := fs.WalkDir(os.DirFS(out), ".", func(name string, entry fs.DirEntry, err error) error {
-		if _, isNamed := slices.BinarySearch(names, name); isNamed || name == "." {
-			return err
+	err := filetree.Walk(out, func(name string) bool {
+		if !isNamed(name) {
+			others = append(others, name)
 		}
-		others = append(others, name)
-		if entry.IsDir() {
-			return fs.SkipDir
-		}
-		return nil
-	})
+		return !isNamed(name)
+	}, func(filetree.Entry) error { return nil })
 	packed := packing(out, others)
 	fresh := filepath.Join(dir, newSavedOutFile)
 	if err := errors.Join(err, writeArchive(fresh, packed), packed.Close()); err != nil {

@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // dir is a local directory that is copied to the task, from it, or both.
@@ -49,7 +49,7 @@ func (s *Spec) allDirs() []dir {
 func (s *Spec) prepareDirs() error {
 	for _, d := range s.dirs() {
 		_, err := os.Stat(d.local + "/")
-		if err == nil && d.sent {
+		if err == nil && d.sent && (d.name != "in" || len(s.InOmit) == 0) { // what stays here may be too large, or unreadable
 			_, err = dirstream.Fingerprint(d.local)
 		}
 		if err != nil && (!d.fetched || !errors.Is(err, fs.ErrNotExist)) {
@@ -94,30 +94,8 @@ func (a *attempt) send(ctx context.Context, d dir) error {
 		omit = []string{savedOutFile, newSavedOutFile}
 	}
 	go func() { w.CloseWithError(dirstream.PackExcept(w, d.local, omit)) }()
-	return a.request(ctx, io.TeeReader(r, a.newProgress(d)), io.Discard, batchinit.Put, d.remote())
-}
-
-// progress shows how much of a directory has been sent.
-type progress struct {
-	*follower
-	flag        string
-	bytes       int64
-	began, said time.Time
-}
-
-func (f *follower) newProgress(d dir) *progress {
-	return &progress{follower: f, flag: d.name, began: time.Now(), said: time.Now()}
-}
-
-func (p *progress) Write(data []byte) (int, error) {
-	const progressEvery = 5 * time.Second
-	p.bytes += int64(len(data))
-	if time.Since(p.said) >= progressEvery {
-		p.said = time.Now()
-		megabytes := float64(p.bytes) / 1e6
-		p.printStatus("%s: sending --%s: %.0f MB so far, at %.1f MB/s", p.name, p.flag, megabytes, megabytes/time.Since(p.began).Seconds())
-	}
-	return len(data), nil
+	progress := filetree.NewProgress(a.name+": sending --"+d.name, func(line string) { a.printStatus("%s", line) })
+	return a.request(ctx, io.TeeReader(r, progress), io.Discard, batchinit.Put, d.remote())
 }
 
 // fetchOut copies the task's results here, and returns the names that it refused to make. It removes the files

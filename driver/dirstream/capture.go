@@ -6,6 +6,8 @@ import (
 	"io"
 	"os"
 	"syscall"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // Capture copies files up to this size, and up to this sum. It only holds larger ones open, because a copy
@@ -47,7 +49,7 @@ func Capture(dir, scratchDir string, mayChange func(name string) bool) (*Snapsho
 }
 
 func (s *Snapshot) copyFiles(scratchDir string, mayChange func(string) bool) (err error) {
-	s.copies, err = os.CreateTemp(scratchDir, stagePrefix)
+	s.copies, err = os.CreateTemp(scratchDir, filetree.StagePrefix)
 	if err != nil {
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // The most that one stream may hold.
@@ -53,36 +53,11 @@ type entry struct {
 // sockets, pipes and devices, which have no content.
 func walk(dir string, omit []string, visit func(entry) error) error {
 	var q quota
-	top := dir + string(filepath.Separator) // follows dir if that is a link
-	return filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
-		switch {
-		case err != nil, path == top, info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0:
-			return err
-		case info.IsDir() && strings.HasPrefix(info.Name(), stagePrefix):
-			return filepath.SkipDir
-		}
-		relative, err := filepath.Rel(dir, path)
-		if err != nil {
+	return filetree.Walk(dir, filetree.Skipping(omit), func(e filetree.Entry) error {
+		if err := q.add(e.Info.Size()); err != nil {
 			return err
 		}
-		name := toSlash(relative)
-		switch omitted := slices.Contains(omit, name); {
-		case omitted && info.IsDir():
-			return filepath.SkipDir
-		case omitted:
-			return nil
-		}
-		if err := q.add(info.Size()); err != nil {
-			return err
-		}
-		e := entry{name: name, path: path, info: info}
-		if info.Mode().Type() == fs.ModeSymlink {
-			e.link, err = os.Readlink(path)
-		}
-		if err != nil {
-			return err
-		}
-		return visit(e)
+		return visit(entry{name: toSlash(e.Name), path: e.Path, info: e.Info, link: e.Link})
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
@@ -91,7 +92,7 @@ func TestWindowsPaths(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	for target, inner := range map[string]bool{`a\b`: true, `..\x`: false, `a\..\..\x`: false, `\Windows`: false, `\\server\share`: false} {
-		if isInner(target) != inner {
+		if filetree.IsInner("link", toSlash(target)) != inner {
 			t.Errorf("a link to %s: got %v, want %v", target, !inner, inner)
 		}
 	}

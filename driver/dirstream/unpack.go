@@ -9,14 +9,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
-)
 
-// stagePrefix begins the name of the directory in which files wait until their stream is whole.
-const stagePrefix = ".joule-partial-"
+	"github.com/joulecloud/joule/internal/filetree"
+)
 
 // Links says which symbolic links Unpack makes.
 type Links bool
@@ -24,7 +23,7 @@ type Links bool
 const (
 	// AllLinks is for a sender that the receiver trusts.
 	AllLinks Links = true
-	// InnerLinks are relative and have no "..", so that no chain of them leads out.
+	// InnerLinks are those of which no chain leads out of the directory.
 	InnerLinks Links = false
 )
 
@@ -42,7 +41,7 @@ func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
 		return got, err
 	}
 	defer func() { _ = root.Close() }()
-	stageName := stagePrefix + rand.Text()
+	stageName := filetree.StagePrefix + rand.Text()
 	if err := root.Mkdir(stageName, 0o700); err != nil {
 		return got, err
 	}
@@ -56,21 +55,36 @@ func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
 	if got, err = extract(r, stage, links, dirTimes); err != nil {
 		return got, markDamage(err)
 	}
-	for _, name := range got.Names {
-		info, err := stage.Lstat(name)
-		if err == nil && info.IsDir() {
-			err = root.MkdirAll(name, info.Mode().Perm())
-		} else if err == nil {
-			err = root.Rename(filepath.Join(stageName, name), name)
-		}
-		if err != nil {
-			return got, err
-		}
+	if err := install(root, stageName, &got, links); err != nil {
+		return got, err
 	}
 	for name, at := range dirTimes { // programs find their newest checkpoint by its directory's time
 		_ = root.Chtimes(name, time.Time{}, at) // a directory that existed before may be somebody else's
 	}
 	return got, nil
+}
+
+// install moves a whole stream's entries out of the stage.
+func install(root *os.Root, stage string, got *Unpacked, links Links) error {
+	var items []filetree.Item
+	for _, name := range got.Names {
+		item := filetree.Item{Name: name, Staged: path.Join(stage, name)}
+		info, err := root.Lstat(item.Staged)
+		if err == nil && info.Mode().Type() == fs.ModeSymlink && links == InnerLinks {
+			item.Link, err = root.Readlink(item.Staged)
+		}
+		if err != nil {
+			return err
+		}
+		if info.IsDir() {
+			item.Staged, item.Mode = "", info.Mode().Perm()
+		}
+		items = append(items, item)
+	}
+	refused, err := filetree.Install(root, items)
+	got.Names = slices.DeleteFunc(got.Names, filetree.Skipping(refused))
+	got.Refused = append(got.Refused, refused...)
+	return err
 }
 
 // DamageError is a fault of the archive, rather than of the disk that it is unpacked on.
@@ -105,6 +119,7 @@ func extract(r io.Reader, into *os.Root, links Links, dirTimes map[string]time.T
 		if !filepath.IsLocal(h.Name) || len(h.Name) > pathMax {
 			return got, fmt.Errorf("%.200q is no name inside the directory", h.Name)
 		}
+		h.Name = path.Clean(toSlash(h.Name))
 		if err := q.add(h.Size); err != nil {
 			return got, err
 		}
@@ -116,7 +131,7 @@ func extract(r io.Reader, into *os.Root, links Links, dirTimes map[string]time.T
 			}
 		case h.Typeflag == tar.TypeReg:
 			err = extractFile(archive, into, h)
-		case h.Typeflag == tar.TypeSymlink && (links == AllLinks || isInner(h.Linkname)):
+		case h.Typeflag == tar.TypeSymlink && (links == AllLinks || filetree.IsInner(h.Name, toSlash(h.Linkname))):
 			err = into.Symlink(h.Linkname, h.Name)
 		default:
 			got.Refused = append(got.Refused, h.Name)
@@ -136,12 +151,6 @@ func checkEnd(zipped io.Reader) error {
 		return errors.New("data follows the archive's end")
 	}
 	return err
-}
-
-// isInner judges a link's target as this machine would follow it: on Windows, a backslash separates too.
-func isInner(target string) bool {
-	slashed := toSlash(target)
-	return filepath.IsLocal(slashed) && !slices.Contains(strings.Split(slashed, "/"), "..")
 }
 
 func extractFile(r io.Reader, into *os.Root, h *tar.Header) error {

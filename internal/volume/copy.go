@@ -5,13 +5,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
+	"time"
 
 	"lukechampine.com/blake3"
-)
 
-// stagePrefix begins the name of the directory in which restored files wait until all have arrived.
-const stagePrefix = ".joule-partial-"
+	"github.com/joulecloud/joule/internal/filetree"
+)
 
 // Copy is a directory with a volume's files. It isn't safe for concurrent use.
 type Copy struct {
@@ -27,7 +26,11 @@ type Copy struct {
 	IsOwn bool
 	// IsDoubtful names further entries of such a directory that Restore must not reuse. It may be nil.
 	IsDoubtful func(fs.FileInfo) bool
+	// KeepAfter makes Restore keep the files that were changed between this time and now. It may be zero.
+	KeepAfter time.Time
 
+	// Kept are those files, as far as they differ from the snapshot.
+	Kept []string
 	// Names are the entries that the last Restore has put into Dir.
 	Names []string
 
@@ -58,36 +61,14 @@ func (c *Copy) path(name string) string { return filepath.Join(c.Dir, filepath.F
 
 // walk shows the entries without their pieces. It leaves out sockets, pipes and devices.
 func (c *Copy) walk(visit func(Entry, fs.FileInfo) error) error {
-	top := c.Dir + string(filepath.Separator) // follows Dir if that is a link
-	return filepath.Walk(top, func(file string, info fs.FileInfo, err error) error {
-		if file == top {
-			return err
+	return filetree.Walk(c.Dir, c.Skip, func(found filetree.Entry) error {
+		e := Entry{Name: found.Name, Link: found.Link, Mode: storedMode(found.Info.Mode()), Stamp: c.stampOf(found.Name, found.Info)}
+		if e.Link == "" { // a restore can't set a link's time
+			e.ModTime = found.Info.ModTime().UnixNano()
 		}
-		relative, _ := filepath.Rel(top, file) // it lies below
-		name := filepath.ToSlash(relative)
-		isSkipped := strings.HasPrefix(filepath.Base(file), stagePrefix) || c.Skip != nil && c.Skip(name)
-		switch {
-		case isSkipped && info != nil && info.IsDir():
-			return filepath.SkipDir
-		case isSkipped:
-			return nil
-		case err != nil, isSpecial(info):
-			return err
-		}
-		e := Entry{Name: name, Mode: storedMode(info.Mode()), ModTime: info.ModTime().UnixNano(), Stamp: c.stampOf(name, info)}
-		if e.Mode == fs.ModeSymlink {
-			target, err := os.Readlink(file)
-			if err != nil {
-				return err
-			}
-			e.Link, e.ModTime = filepath.ToSlash(target), 0 // a restore can't set a link's time
-		}
-		return visit(e, info)
+		return visit(e, found.Info)
 	})
 }
-
-// isSpecial reports whether an entry is a socket, pipe or device.
-func isSpecial(info fs.FileInfo) bool { return info.Mode().Type()&^(fs.ModeDir|fs.ModeSymlink) != 0 }
 
 func (c *Copy) stampOf(name string, info fs.FileInfo) uint64 {
 	if c.Stamp == nil {

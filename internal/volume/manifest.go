@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"lukechampine.com/blake3"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // Limits of one snapshot.
@@ -265,7 +267,7 @@ func (e Entry) check(types map[string]fs.FileMode) error {
 	_, isRepeated := types[e.Name]
 	isPlain := e.Name == path.Clean(e.Name) && path.Base(e.Name) != ".." && !strings.ContainsRune(e.Name, 0) && len(e.Name) <= nameBytesMax
 	switch {
-	case !isPlain || types[path.Dir(e.Name)] != fs.ModeDir || strings.HasPrefix(path.Base(e.Name), stagePrefix):
+	case !isPlain || types[path.Dir(e.Name)] != fs.ModeDir || strings.HasPrefix(path.Base(e.Name), filetree.StagePrefix):
 		return errors.New("is no name inside the directory")
 	case isRepeated:
 		return errors.New("is listed twice")

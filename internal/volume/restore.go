@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"lukechampine.com/blake3"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // A restore's input is the manifest after its length, and then the data of each Range that it writes to its output.
@@ -55,6 +57,7 @@ type restore struct {
 	root    *os.Root
 	stage   string
 	entries []Entry
+	refused []string
 	present map[string]Entry // what the directory had
 	places  map[Hash]place
 }
@@ -63,8 +66,8 @@ type restore struct {
 // every piece, and changes nothing in a user's directory before all have arrived. It never writes outside the directory.
 func (c *Copy) Restore(m *Manifest, in io.Reader, out io.Writer) (_ Restored, err error) {
 	c.prepare()
-	r := &restore{Copy: c, stage: stagePrefix + rand.Text(), present: map[string]Entry{}, places: map[Hash]place{}}
-	refused, err := r.choose(m)
+	r := &restore{Copy: c, stage: filetree.StagePrefix + rand.Text(), present: map[string]Entry{}, places: map[Hash]place{}}
+	r.refused, err = r.choose(m)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -74,7 +77,7 @@ func (c *Copy) Restore(m *Manifest, in io.Reader, out io.Writer) (_ Restored, er
 	}
 	defer func() { err = errors.Join(err, r.root.RemoveAll(r.stage), r.root.Close()) }()
 	fetch := func() error { return r.fetch(in, out) }
-	steps := []func() error{r.makeStage, r.survey, fetch, r.install}
+	steps := []func() error{r.makeStage, r.survey, r.keepNewer, fetch, r.install}
 	if c.IsOwn {
 		steps = []func() error{r.discardDoubtful, r.makeStage, r.survey, r.makeRoom, fetch, r.install}
 	}
@@ -88,7 +91,7 @@ func (c *Copy) Restore(m *Manifest, in io.Reader, out io.Writer) (_ Restored, er
 		c.Names = append(c.Names, e.Name)
 	}
 	checked, err := r.describe()
-	return Restored{checked, refused}, err
+	return Restored{checked, r.refused}, err
 }
 
 // choose selects the manifest's entries for this directory.
@@ -100,18 +103,13 @@ func (r *restore) choose(m *Manifest) (refused []string, _ error) {
 		case r.Under != "" && !isBelow, r.Skip != nil && r.Skip(name):
 		case !filepath.IsLocal(name) || filepath.ToSlash(name) != name:
 			return nil, fmt.Errorf("%.200q can't be a file's name on this system", name)
-		case e.Link != "" && !r.IsOwn && !isInner(e.Link):
+		case e.Link != "" && !r.IsOwn && !filetree.IsInner(name, filepath.ToSlash(e.Link)):
 			refused = append(refused, name)
 		default:
 			r.entries = append(r.entries, e)
 		}
 	}
 	return refused, nil
-}
-
-// isInner reports whether a link's target is relative and has no "..", so that no chain of such links leads out.
-func isInner(target string) bool {
-	return filepath.IsLocal(target) && !slices.Contains(strings.Split(filepath.ToSlash(target), "/"), "..")
 }
 
 func (r *restore) makeStage() error { return r.root.Mkdir(r.stage, 0o700) }
@@ -144,6 +142,26 @@ func (r *restore) addPlaces(e Entry) {
 		r.places[p.Hash] = place{file: e.Name, offset: offset}
 		offset += int64(p.Length)
 	}
+}
+
+// keepNewer carries out KeepAfter.
+func (r *restore) keepNewer() error {
+	r.Kept = nil
+	for _, e := range r.entries {
+		old := r.present[e.Name]
+		changed := time.Unix(0, old.ModTime)
+		isNewer := !r.KeepAfter.IsZero() && changed.After(r.KeepAfter) && changed.Before(time.Now())
+		if isNewer && old.Mode.IsRegular() && e.Mode.IsRegular() && !r.has(e) {
+			r.Kept = append(r.Kept, e.Name)
+		}
+	}
+	r.leaveOut(r.Kept)
+	return nil
+}
+
+func (r *restore) leaveOut(names []string) {
+	isNamed := filetree.Skipping(names)
+	r.entries = slices.DeleteFunc(r.entries, func(e Entry) bool { return isNamed(e.Name) })
 }
 
 // has reports whether the directory had an entry with the same content.
@@ -244,19 +262,24 @@ func (r *restore) readAt(from place, piece []byte) error {
 
 // install moves the staged files to their names, and then sets modes and times.
 func (r *restore) install() error {
+	var items []filetree.Item
 	for i, e := range r.entries {
-		var err error
 		switch {
-		case r.has(e):
 		case e.Mode.IsDir():
-			err = r.root.Mkdir(e.Name, 0o700) // fails for a link of that name, which could lead to the user's other files
+			items = append(items, filetree.Item{Name: e.Name, Mode: 0o700})
+		case r.has(e):
+		case r.IsOwn:
+			items = append(items, filetree.Item{Name: e.Name, Staged: r.staged(i)})
 		default:
-			err = r.root.Rename(r.staged(i), e.Name)
-		}
-		if err != nil {
-			return err
+			items = append(items, filetree.Item{Name: e.Name, Staged: r.staged(i), Link: e.Link})
 		}
 	}
+	refused, err := filetree.Install(r.root, items)
+	if err != nil {
+		return err
+	}
+	r.refused = append(r.refused, refused...)
+	r.leaveOut(refused)
 	for _, e := range r.entries {
 		old := r.present[e.Name]
 		if e.Link != "" || e.Mode.IsRegular() && r.has(e) && old.Mode == e.Mode && old.ModTime == e.ModTime {

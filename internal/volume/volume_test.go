@@ -15,6 +15,7 @@ import (
 
 	"lukechampine.com/blake3"
 
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
@@ -91,13 +92,13 @@ func TestARestoreEqualsItsSnapshot(t *testing.T) {
 	testkit.NoError(t, os.Chmod(from+"/tool", 0o755), os.Chtimes(from+"/a", time.Time{}, time.Unix(5, 6)), os.WriteFile(from+"/nothing", nil, 0o600),
 		os.WriteFile(from+"/zeros", make([]byte, 20<<20), 0o644))
 	outside := t.TempDir()
-	shell(t, to, "was-dir/x", "was-file", "was-link -> "+outside, "link -> other", "extra/x", "a/b/c", stagePrefix+"abandoned/x")
+	shell(t, to, "was-dir/x", "was-file", "was-link -> "+outside, "link -> other", "extra/x", "a/b/c", filetree.StagePrefix+"abandoned/x")
 	m, packs := snapshot(t, &Copy{Dir: from})
 	testkit.Must(restoreIn(&Copy{Dir: to, IsOwn: true}, m, packs))
 	if again, _ := snapshot(t, &Copy{Dir: to}); !bytes.Equal(again.Encode(false), m.Encode(false)) {
 		t.Errorf("got %v, want %v", again, m)
 	}
-	if stages := testkit.Must(filepath.Glob(to + "/" + stagePrefix + "*")); len(stages)+len(testkit.Must(os.ReadDir(outside))) > 0 {
+	if stages := testkit.Must(filepath.Glob(to + "/" + filetree.StagePrefix + "*")); len(stages)+len(testkit.Must(os.ReadDir(outside))) > 0 {
 		t.Errorf("it has left %v, or written outside", stages)
 	}
 }
@@ -118,9 +119,9 @@ func TestAUsersDirectoryKeepsItsOtherFiles(t *testing.T) {
 	}
 
 	linked := t.TempDir()
-	shell(t, linked, "private/a", "out -> private")
-	if _, err := restoreIn(&Copy{Dir: linked}, m, packs); err == nil || string(testkit.Must(os.ReadFile(linked+"/private/a"))) != linked+"private/a" {
-		t.Errorf("got %v, or it has followed a link to a directory", err)
+	shell(t, linked, "private/a", "copy/out -> ../private")
+	if _, err := restoreIn(&Copy{Dir: linked + "/copy"}, m, packs); err == nil || string(testkit.Must(os.ReadFile(linked+"/private/a"))) != linked+"private/a" {
+		t.Errorf("got %v, or it has followed a link out of the directory", err)
 	}
 }
 
@@ -144,7 +145,7 @@ func TestHostileManifestsAreRefused(t *testing.T) {
 		"below a link":       {{Name: "l", Mode: fs.ModeSymlink, Link: "."}, file("l/a")},
 		"without its parent": {file("d/a")},
 		"twice":              {file("a"), {Name: "a", Mode: fs.ModeSymlink, Link: "b"}},
-		"in the stage":       {file(stagePrefix + "x")},
+		"in the stage":       {file(filetree.StagePrefix + "x")},
 		"setuid":             {{Name: "a", Mode: fs.ModeSetuid | 0o755}},
 		"device":             {{Name: "a", Mode: fs.ModeDevice | 0o644}},
 		"file with a target": {{Name: "a", Mode: 0o644, Link: "/etc"}},

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // These steps of a restore make a working copy that a host has kept equal to a new one (rule R2).
@@ -21,12 +23,12 @@ func (r *restore) discardDoubtful() error {
 			return walkErr
 		}
 		name, _ := filepath.Rel(r.Dir, file) // it lies below
-		isStage := strings.HasPrefix(entry.Name(), stagePrefix)
+		isStage := strings.HasPrefix(entry.Name(), filetree.StagePrefix)
 		if !isStage && r.Skip != nil && r.Skip(name) {
 			return skipContent(entry)
 		}
 		info, err := entry.Info()
-		if walkErr != nil || err != nil || isStage || isSpecial(info) || r.IsDoubtful != nil && r.IsDoubtful(info) {
+		if walkErr != nil || err != nil || isStage || filetree.IsSpecial(info) || r.IsDoubtful != nil && r.IsDoubtful(info) {
 			if err := r.root.RemoveAll(name); err != nil {
 				return err
 			}

@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -117,9 +118,13 @@ func runJob(in *frame.Invocation) error {
 		return err
 	}
 	o.KeepOutput, o.Detached = o.Detach, o.Detach
-	guardPrivateFiles(in, &o)
-	warnOfLostFiles(in, "in", o.In)
-	warnOfLostFiles(in, "checkpoint", o.Checkpoint)
+	o.InOmit, err = chooseFiles(in, "--in", o.In)
+	if err != nil {
+		return err
+	}
+	if isLocalDir(o.Checkpoint) {
+		surveyFiles(o.Checkpoint, filetree.Skipping(nil)).warnOfLostFiles(in, "--checkpoint")
+	}
 	warnOfRepeatedFlags(in)
 	if err := provideVolumes(in, &o, serverAnswers); err != nil {
 		return err

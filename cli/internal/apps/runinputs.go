@@ -2,10 +2,7 @@ package apps
 
 import (
 	"cmp"
-	"io/fs"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,7 +10,6 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
-	"github.com/joulecloud/joule/internal/bucket"
 )
 
 // accessFlags give a run's or a map's tasks their secrets, private images, private services and models.
@@ -61,51 +57,6 @@ func readJobAccess(in *frame.Invocation, o *frame.JobOptions) error {
 	d := &app.Deployment{Customer: payer, Settlement: in.Client, Timeout: in.Timeout, Explain: in.Explain}
 	o.Suppliers, err = d.SecretsSuppliers(in.CLI.Context, &s)
 	return err
-}
-
-// guardPrivateFiles treats .env files and .git directories in --in as a deploy treats those in a build context.
-func guardPrivateFiles(in *frame.Invocation, o *frame.JobOptions) {
-	if o.In == "" || bucket.IsURL(o.In) {
-		return
-	}
-	sent, ignored := app.PrivateFiles(o.In)
-	o.InOmit = ignored
-	if len(ignored) > 0 {
-		in.Hint("--in leaves out %s, as .dockerignore says", someOf(ignored))
-	}
-	if len(sent) > 0 {
-		in.Hint("--in copies %s to a stranger's host: list them in .dockerignore, and use `joule secret import`", someOf(sent))
-	}
-}
-
-// warnOfLostFiles names what a local directory has that the task won't get as it is.
-func warnOfLostFiles(in *frame.Invocation, flag, dir string) {
-	if dir == "" || bucket.IsURL(dir) {
-		return
-	}
-	var leaving, special []string
-	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error { // the run reports an error
-		switch {
-		case err != nil, entry.IsDir(), entry.Type().IsRegular():
-		case entry.Type() != fs.ModeSymlink:
-			special = append(special, name)
-		case leavesDir(dir, name):
-			leaving = append(leaving, name)
-		}
-		return nil
-	})
-	if len(leaving) > 0 {
-		in.Hint("--%s has links that lead out of it, and their targets aren't copied: %s. `cp -RL` makes a directory with the files", flag, someOf(leaving))
-	}
-	if len(special) > 0 {
-		in.Hint("--%s has sockets, pipes or devices, which aren't copied: %s", flag, someOf(special))
-	}
-}
-
-// leavesDir reports whether a link's target is absolute, or lies above the directory.
-func leavesDir(dir, link string) bool {
-	target, err := os.Readlink(filepath.Join(dir, link))
-	return err == nil && (filepath.IsAbs(target) || !filepath.IsLocal(filepath.Join(filepath.Dir(link), target)))
 }
 
 // warnOfRepeatedFlags names the flags that take one value and were given several.

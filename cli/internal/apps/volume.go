@@ -19,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
@@ -60,7 +61,7 @@ type volumes struct {
 	in       *frame.Invocation
 	api      volumeAPI
 	customer *joulev1.CustomerSummary
-	moved    uint64 // bytes of the latest transfer
+	progress *filetree.Progress // of the latest transfer
 
 	hasFallback bool // the files can take another way, so a transfer gives up soon
 }
@@ -92,7 +93,7 @@ func (vs *volumes) list(name string) (*joulev1.ListVolumesResponse, error) {
 
 // remote returns a volume for one transfer, which shows its progress under a label.
 func (vs *volumes) remote(name, label string) *remote.Volume {
-	const patience, progressEvery, connectionsMax = time.Minute, 5 * time.Second, 32
+	const patience, connectionsMax = time.Minute, 32
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: connectionsMax, IdleConnTimeout: patience, DisableCompression: true}
 	link := presigned.Link{Patience: patience, Transport: func(*x509.CertPool) http.RoundTripper { return transport }}
 	if vs.hasFallback {
@@ -102,19 +103,12 @@ func (vs *volumes) remote(name, label string) *remote.Volume {
 		transport.TLSHandshakeTimeout, transport.ResponseHeaderTimeout = silenceMax, silenceMax
 	}
 	vs.in.AtEnd(transport.CloseIdleConnections)
-	began, said := time.Now(), time.Now()
-	vs.moved = 0
+	vs.progress = filetree.NewProgress(label, func(line string) { vs.in.Hint("%s", line) })
 	return &remote.Volume{Name: name, MemoryBytes: presigned.WindowMax, Link: link,
 		Step: func(ctx context.Context, step *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
 			return callVolumes(ctx, vs, volumeAPI.TransferVolume, &joulev1.TransferVolumeRequest{Customer: vs.customer.Name, Step: step})
 		},
-		Moved: func(bytes int) {
-			vs.moved += uint64(bytes)
-			if time.Since(said) >= progressEvery {
-				said = time.Now()
-				vs.in.Hint("%s: %s so far, at %.1f MB/s", label, render.BytesShown(vs.moved), float64(vs.moved)/1e6/time.Since(began).Seconds())
-			}
-		}}
+		Moved: vs.progress.Add}
 }
 
 // put stores a directory. label names it in messages.
@@ -131,7 +125,7 @@ func (vs *volumes) put(name, label string, c *volume.Copy) (*joulev1.VolumeSnaps
 }
 
 func (vs *volumes) saySent(label string, s *joulev1.VolumeSnapshot) {
-	vs.in.Hint("%s: %s with %s, of which %s had to be sent", label, render.Count(s.Files, "file"), render.BytesShown(s.Bytes), render.BytesShown(vs.moved))
+	vs.in.Hint("%s: %s with %s, of which %s had to be sent", label, render.Count(s.Files, "file"), render.BytesShown(s.Bytes), render.BytesShown(uint64(vs.progress.Bytes)))
 }
 
 // get copies a snapshot into a directory, which it creates. It returns nil for an empty volume.
@@ -194,7 +188,11 @@ func listVolumes(vs *volumes, m volume.Mount) error {
 }
 
 func putVolume(vs *volumes, m volume.Mount) error {
-	s, err := vs.put(m.Name, "DIR", &volume.Copy{Dir: vs.in.Arg(1)})
+	omitted, err := chooseFiles(vs.in, "DIR", vs.in.Arg(1))
+	if err != nil {
+		return err
+	}
+	s, err := vs.put(m.Name, "DIR", &volume.Copy{Dir: vs.in.Arg(1), Skip: filetree.Skipping(omitted)})
 	if err != nil {
 		return err
 	}
@@ -210,7 +208,7 @@ func getVolume(vs *volumes, m volume.Mount) error {
 	if s == nil {
 		return frame.Failf(frame.ExitNotFound, "", "volume %q has no snapshot yet", m.Name)
 	}
-	return vs.in.Done(s, 0, "%s has snapshot %d, written by %s; %s had to be fetched", vs.in.Arg(1), s.Id, writerOf(s), render.BytesShown(vs.moved))
+	return vs.in.Done(s, 0, "%s has snapshot %d, written by %s; %s had to be fetched", vs.in.Arg(1), s.Id, writerOf(s), render.BytesShown(uint64(vs.progress.Bytes)))
 }
 
 func rollBackVolume(vs *volumes, m volume.Mount) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/volume"
 )
 
@@ -151,7 +152,7 @@ func dialVolumesOfRun(in *frame.Invocation, o *frame.JobOptions) (*volumes, erro
 // An attached run sends --in that way too if it can, and otherwise straight to the host.
 func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) error {
 	isNeeded := len(o.Mounts.Volumes()) > 0 || o.Detach && isLocalDir(o.In)
-	if !isNeeded && (!isLocalDir(o.In) || !serverAnswers || o.MemoryMiB < volumeMemoryMiB || !isSmallDir(o.In)) {
+	if !isNeeded && (!isLocalDir(o.In) || !serverAnswers || o.MemoryMiB < volumeMemoryMiB || !isSmallDir(o.In, o.InOmit)) {
 		return nil
 	}
 	vs, err := dialVolumesOfRun(in, o)
@@ -166,11 +167,11 @@ func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers boo
 		return err
 	}
 	p.askForDisk(in, &o.Requires.DiskMiB)
-	if !isLocalDir(o.In) || !o.Detach && !isSmallDir(o.In) {
+	if !isLocalDir(o.In) || !o.Detach && !isSmallDir(o.In, o.InOmit) {
 		return nil
 	}
 	vs.hasFallback = !o.Detach
-	input, err := vs.putInput(o.In, func(name string) bool { return slices.Contains(o.InOmit, name) }, &p, !o.Detach)
+	input, err := vs.putInput(o.In, filetree.Skipping(o.InOmit), &p, !o.Detach)
 	if err != nil && (o.Detach || in.CLI.Err() != nil) {
 		return err
 	}
@@ -197,7 +198,11 @@ func provideMapVolumes(in *frame.Invocation, s *app.Spec) (string, error) {
 		return "", err
 	}
 	if in.CLI.IsSet("in") {
-		input, err := vs.putInput(in.CLI.String("in"), skippedByMap(in), &p, false)
+		omitted, err := chooseFiles(in, "--in", in.CLI.String("in"))
+		if err != nil {
+			return "", err
+		}
+		input, err := vs.putInput(in.CLI.String("in"), skippedByMap(in, omitted), &p, false)
 		if err != nil {
 			return "", err
 		}
@@ -212,15 +217,13 @@ func provideMapVolumes(in *frame.Invocation, s *app.Spec) (string, error) {
 	return p.contents, nil
 }
 
-// skippedByMap leaves private files out of --in, and the output with its state file, which grow while the program must stay the same.
-func skippedByMap(in *frame.Invocation) func(name string) bool {
-	o := &frame.JobOptions{JobSpec: frame.JobSpec{In: in.CLI.String("in")}}
-	guardPrivateFiles(in, o)
-	warnOfLostFiles(in, "in", o.In)
-	dir, _ := filepath.Abs(o.In)
+// skippedByMap leaves the omitted files out of --in, and the output with its state file, which grow while the program must stay the same.
+func skippedByMap(in *frame.Invocation, omitted []string) func(name string) bool {
+	isOmitted := filetree.Skipping(omitted)
+	dir, _ := filepath.Abs(in.CLI.String("in"))
 	output, _ := filepath.Abs(in.CLI.String("output"))
 	return func(name string) bool {
-		return slices.Contains(o.InOmit, name) || strings.TrimSuffix(filepath.Join(dir, name), ".joule-map") == output
+		return isOmitted(name) || strings.TrimSuffix(filepath.Join(dir, name), ".joule-map") == output
 	}
 }
 
@@ -241,18 +244,11 @@ func readMapMounts(in *frame.Invocation, s *app.Spec) (err error) {
 }
 
 // isSmallDir reports whether a directory's snapshot takes little of the quota, and of a task's memory.
-func isSmallDir(dir string) bool {
+func isSmallDir(dir string, omitted []string) bool {
 	const bytesMax, filesMax = 1 << 30, 10_000
 	var bytes, files int64
-	err := fs.WalkDir(os.DirFS(dir), ".", func(_ string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		info, err := entry.Info()
-		if err != nil {
-			return err
-		}
-		bytes, files = bytes+info.Size(), files+1
+	err := filetree.Walk(dir, filetree.Skipping(omitted), func(e filetree.Entry) error {
+		bytes, files = bytes+e.Info.Size(), files+1
 		if bytes > bytesMax || files > filesMax {
 			return fs.ErrInvalid
 		}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/cli/internal/frame"
@@ -164,6 +165,7 @@ type endedRun struct {
 	mustHaveFiles bool   // an empty volume is an error
 	rescuedBy     uint64 // for an attached run, the only lease whose snapshots count
 	seemsFetched  bool   // its host has reported nothing unusual
+	keepsNewer    bool   // files that have changed here since its last snapshot stay
 }
 
 // lastLease returns that of the last attempt that has started, or 0.
@@ -196,6 +198,7 @@ func fetchResultsOf(in *frame.Invocation, run *endedRun, out string) error {
 		return err
 	}
 	outDir := run.to.Out
+	run.keepsNewer = out == ""
 	if out != "" {
 		run.to.Out = recall(in, run.mount.Name).Out // --out counts only this time
 	}
@@ -212,6 +215,7 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 		return err
 	}
 	last, sound := run.mount, run.mount
+	results := &volume.Copy{Dir: outDir, Under: bucket.Out}
 	for _, v := range found.GetVolumes() {
 		for _, s := range v.Snapshots {
 			if run.rescuedBy != 0 && s.LeaseId != run.rescuedBy {
@@ -219,6 +223,9 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 			}
 			if s.LeaseId != 0 || run.hasSucceeded { // otherwise it is the checkpoint that was sent from here
 				last.Snapshot = max(last.Snapshot, s.Id)
+			}
+			if s.Id == last.Snapshot && run.keepsNewer {
+				results.KeepAfter = time.UnixMilli(s.CreatedUnixMs)
 			}
 			if !s.Salvaged {
 				sound.Snapshot = s.Id
@@ -232,7 +239,6 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 		return nil
 	}
 	run.to.remember(vs.in, run.mount.Name) // first, so that a download that breaks off can be repeated
-	results := &volume.Copy{Dir: outDir, Under: bucket.Out}
 	err = vs.getDir(run, last, results)
 	if run.to.Checkpoint == "" || sound.Snapshot == 0 || sound.Snapshot == run.to.Fetched {
 		return err
@@ -257,6 +263,9 @@ func (vs *volumes) getDir(run *endedRun, m volume.Mount, c *volume.Copy) error {
 	if err == nil {
 		vs.in.Hint("%s: /%s is in %s", run.name, c.Under, c.Dir)
 	}
+	if err == nil && len(c.Kept) > 0 {
+		vs.in.Hint("%s: newer files stay as they are: %.500q; `joule wait --out DIR` replaces them", run.name, someOf(c.Kept))
+	}
 	return err
 }
 
@@ -273,7 +282,7 @@ func (vs *volumes) getCheckpoint(run *endedRun, m volume.Mount) error {
 
 // saveOutOfCheckpoint gives the local checkpoint the /out of its own snapshot. results has that of the last one.
 func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last volume.Mount, results *volume.Copy) error {
-	if sound != last {
+	if sound != last || len(results.Kept) > 0 {
 		dir, err := os.MkdirTemp("", "joule-out-")
 		if err != nil {
 			return err

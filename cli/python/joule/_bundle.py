@@ -1,6 +1,7 @@
 """Collects the files that a function's workers get at /in."""
 
 import ast
+import codecs
 import functools
 import hashlib
 import importlib.util
@@ -17,6 +18,7 @@ from ._source import is_importable, module_for
 from ._worker import SETTINGS_FILE
 
 GENERATED_MODULE = "joule_function"
+IGNORE_FILE = ".jouleignore"
 # These change while a map runs, and a changed project would keep it from resuming.
 CHANGING_FILES = (".ipynb", ".log", "nohup.out")
 
@@ -41,6 +43,9 @@ class Bundle:
             for imported in imports_of(self._texts[f"{module}.py"]):
                 self._add_module(imported)
         self._texts[SETTINGS_FILE] = json.dumps({**settings, "module": module, "name": name})
+        if project is not None and (project / IGNORE_FILE).is_file():  # the upload applies it
+            needed = "".join(f"\n!/{own}" for own in ("joule", *self._texts))
+            self._texts[IGNORE_FILE] = read_text(project / IGNORE_FILE) + needed
 
     def _add_module(self, name: str) -> None:
         """Add a top-level module or package and what it imports, unless it is installed."""
@@ -62,6 +67,11 @@ class Bundle:
                 link_or_copy(path.resolve(), directory / name)
         for name, text in self._texts.items():
             (directory / name).write_text(text, encoding="utf-8")
+
+
+def read_text(path: Path) -> str:
+    data = path.read_bytes()
+    return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
 
 
 def link_or_copy(source: Path, target: Path) -> None:

@@ -151,6 +151,13 @@ def test_a_project_leaves_out_hidden_files_and_environments() -> None:
     assert sent(directory) == {"main.py", "a/b.txt"}
 
 
+def test_a_projects_jouleignore_reaches_the_upload_and_spares_the_function() -> None:
+    script = "import pathlib\n@send\ndef work(n): pass\nbundle(work, pathlib.Path('user'))"
+    directory = bundle(script, {".jouleignore": "\ufeff*.py"})
+    rules = Path(directory, ".jouleignore").read_text().split()
+    assert rules == ["*.py", "!/joule", "!/joule_function.py", "!/joule/function.json"]
+
+
 def test_only_a_change_of_the_function_changes_its_fingerprint() -> None:
     script = "@send\ndef work(n): return {}\n{}\nbundle(work)"
     first = bundle(script.format(1, ""))

@@ -178,7 +178,7 @@ func isDamaged(err error) bool {
 // unpack changes the task's directory only if the whole archive arrives with the right checksum.
 func (r *Run) unpack(ctx context.Context, archive listed, dir string) error {
 	to := r.write(ctx, batchinit.Put, dir)
-	progress := r.newProgress(archive.Key)
+	progress := r.newProgress(ctx, archive.Key)
 	err := r.inParallel(ctx, func(p *presigned.Pipeline) error {
 		for offset := int64(0); offset < archive.Size; offset += presigned.PieceBytes {
 			data, err := p.Buffer(min(presigned.PieceBytes, archive.Size-offset))
@@ -189,7 +189,7 @@ func (r *Run) unpack(ctx context.Context, archive listed, dir string) error {
 				_, err := r.s3.get(p.Ctx, bucket.Checkpoint, archive, offset, data)
 				return err
 			}, func() error {
-				progress.add(ctx, len(data))
+				progress.Add(len(data))
 				_, err := to.Write(data)
 				return err
 			})

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/presigned"
 )
 
@@ -40,12 +41,12 @@ type download struct {
 	sum     hash.Hash // MD5, because ETags are
 	to      *input    // nil: no request is running
 	since   time.Time
-	shown   *progress
+	shown   *filetree.Progress
 }
 
 // download copies the input into the task, apart from the pieces that it has already.
 func (r *Run) download(ctx context.Context) error {
-	d := &download{Run: r, resumed: r.state.In, listing: sha256.New(), sum: md5.New(), shown: r.newProgress("--in")}
+	d := &download{Run: r, resumed: r.state.In, listing: sha256.New(), sum: md5.New(), shown: r.newProgress(ctx, "--in")}
 	if d.resumed.Pieces > 0 {
 		if err := d.sum.(encoding.BinaryUnmarshaler).UnmarshalBinary(d.resumed.MD5); err != nil {
 			return err
@@ -141,7 +142,7 @@ func (d *download) writePiece(ctx context.Context, name string, offset int64, da
 	if err := dirstream.WritePiece(d.to, name, offset, data); err != nil {
 		return err
 	}
-	d.shown.add(ctx, len(data))
+	d.shown.Add(len(data))
 	if time.Since(d.since) < saveEvery {
 		return nil
 	}

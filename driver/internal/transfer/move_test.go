@@ -177,7 +177,7 @@ func TestSlowDownloadShowsItsProgress(t *testing.T) {
 		w.put("data/a", make([]byte, 1e6))
 		w.config.BucketIn = true
 		w.fault = func(_ *http.Request, next func() *http.Response) (*http.Response, error) {
-			time.Sleep(progressEvery)
+			time.Sleep(10 * time.Second)
 			return next(), nil
 		}
 		w.ends(batchinit.Loaded, "downloading --in: 1 MB so far")

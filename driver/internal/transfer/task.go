@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // The requests to the task's init. The task can replace their answers, so none is trusted.
@@ -45,6 +46,10 @@ func (r *Run) say(ctx context.Context, format string, args ...any) {
 	text := strings.ReplaceAll(fmt.Sprintf(format, args...), "\x00", "")
 	_, err := r.ask(ctx, batchinit.Say, fmt.Sprintf("%.900s", text))
 	r.Log.Info("bucket transfer", "text", fmt.Sprintf("%.900s", text), "told", err == nil)
+}
+
+func (r *Run) newProgress(ctx context.Context, what string) *filetree.Progress {
+	return filetree.NewProgress("downloading "+what, func(line string) { r.say(ctx, "%s", line) })
 }
 
 // input is the standard input of a running request.

@@ -140,11 +140,11 @@ func (v *mounted) load(ctx context.Context) (err error) {
 }
 
 func (v *mounted) download(ctx context.Context) error {
-	shown := v.run.newProgress(v.mount.Path)
-	v.Moved = func(bytes int) { shown.add(ctx, bytes) }
+	shown := v.run.newProgress(ctx, v.mount.Path)
+	v.Moved = shown.Add
 	err := v.restore(ctx)
 	v.isCurrent = err == nil && v.mount.Mode != volume.Results
-	v.run.Log.Info("volume restored", "path", v.mount.Path, "snapshot", v.Head.GetId(), "downloaded_bytes", shown.bytes, "error", err)
+	v.run.Log.Info("volume restored", "path", v.mount.Path, "snapshot", v.Head.GetId(), "downloaded_bytes", shown.Bytes, "error", err)
 	return err
 }
 

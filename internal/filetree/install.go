@@ -1,0 +1,132 @@
+package filetree
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+)
+
+// Item is an entry that has arrived. Its paths are clean, have slashes, and lie below the root.
+type Item struct {
+	Name   string
+	Staged string      // where a file or link waits; "": it is a directory
+	Mode   fs.FileMode // of a directory that is made
+	// Link is the target of a link that must not lead out of the root. It is "" for other items, and for a trusted sender's links.
+	Link string
+}
+
+// installation is one call of Install.
+type installation struct {
+	root  *os.Root
+	aside string // the directory with the replaced entries
+	dirs  map[string]bool
+	undo  []func() error
+}
+
+// Install moves items to their names, each directory before its content. If it fails, the root has its earlier files
+// again. It returns the links that it has refused to make.
+func Install(root *os.Root, items []Item) (refused []string, _ error) {
+	in := &installation{root: root, aside: StagePrefix + rand.Text(), dirs: map[string]bool{}}
+	if err := root.Mkdir(in.aside, 0o700); err != nil {
+		return nil, err
+	}
+	for _, item := range items {
+		if item.Staged == "" {
+			in.dirs[item.Name] = true
+		}
+	}
+	for _, item := range items {
+		var err error
+		switch {
+		case item.Staged == "":
+			err = in.makeDir(item)
+		case item.Link != "" && !in.isSafe(item):
+			refused = append(refused, item.Name)
+		default:
+			err = in.replace(item)
+		}
+		if err != nil {
+			return nil, errors.Join(err, in.rollBack())
+		}
+	}
+	return refused, root.RemoveAll(in.aside)
+}
+
+func (in *installation) rollBack() error {
+	for _, undo := range slices.Backward(in.undo) {
+		if err := undo(); err != nil {
+			return fmt.Errorf("the replaced files are in %s: %w", in.aside, err)
+		}
+	}
+	return in.root.RemoveAll(in.aside)
+}
+
+// isSafe judges a link where it will be. It can't climb through a directory that is itself a link.
+func (in *installation) isSafe(item Item) bool {
+	name := path.Base(item.Name)
+	for dir := path.Dir(item.Name); dir != "."; dir = path.Dir(dir) {
+		if info, err := in.root.Lstat(dir); err != nil || !info.IsDir() {
+			break
+		}
+		name = path.Base(dir) + "/" + name
+	}
+	return IsInner(name, filepath.ToSlash(item.Link))
+}
+
+// makeDir keeps a directory of that name, or the user's link to one inside the root. It replaces a file, a broken link,
+// and a link to another directory that has arrived, since the two would mix.
+func (in *installation) makeDir(item Item) error {
+	info, err := in.root.Stat(item.Name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	target, _ := in.root.Readlink(item.Name) // "" unless it is a link
+	wouldMix := target != "" && in.dirs[path.Join(path.Dir(item.Name), filepath.ToSlash(target))]
+	if err == nil && info.IsDir() && !wouldMix {
+		return nil
+	}
+	if err := in.putAside(item.Name, in.root.Rename); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return in.created(item.Name, in.root.Mkdir(item.Name, item.Mode))
+}
+
+// replace never removes a directory, which may have the user's other files.
+func (in *installation) replace(item Item) error {
+	old, err := in.root.Lstat(item.Name)
+	if err != nil {
+		return in.created(item.Name, in.root.Rename(item.Staged, item.Name))
+	}
+	if old.IsDir() {
+		return &fs.PathError{Op: "replace", Path: item.Name, Err: errors.New("a directory is in the way, so nothing was changed")}
+	}
+	// With a hard link, the name never lacks a file. Some file systems have none.
+	if !old.Mode().IsRegular() || in.putAside(item.Name, in.root.Link) != nil {
+		if err := in.putAside(item.Name, in.root.Rename); err != nil {
+			return err
+		}
+	}
+	return in.root.Rename(item.Staged, item.Name)
+}
+
+func (in *installation) putAside(name string, move func(from, to string) error) error {
+	kept := fmt.Sprint(in.aside, "/", len(in.undo))
+	err := move(name, kept)
+	if err == nil {
+		in.undo = append(in.undo, func() error { return in.root.Rename(kept, name) })
+	}
+	return err
+}
+
+// created notes a new entry, unless making it has failed.
+func (in *installation) created(name string, err error) error {
+	if err == nil {
+		in.undo = append(in.undo, func() error { return in.root.Remove(name) })
+	}
+	return err
+}
