@@ -323,7 +323,8 @@ func (s *shim) execute(pid int) (*Exit, error) {
 	} else {
 		exit.CPUUsec = &use.UsageUsec
 	}
-	if n := s.group.OOMKills(); n != nil && *n > 0 && exit.Code != 0 {
+	// A task with another exit code has survived the kill. hostd tells its customer of that kill in a notice.
+	if n := s.group.OOMKills(); n != nil && *n > 0 && exit.Code == 128+int(unix.SIGKILL) {
 		exit.OOMKilled = true
 	}
 	s.log.Printf("the task ended with code %d signal %d; stamps by %s and %s; its first process used %v CPU by rusage",

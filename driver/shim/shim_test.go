@@ -161,6 +161,15 @@ func TestOutOfMemory(t *testing.T) {
 	}
 }
 
+func TestAnExitAfterAnOOMKillIsNoOOMKill(t *testing.T) {
+	e := newEnv(t)
+	const script = "(echo 1000 >/proc/self/oom_score_adj; exec tail /dev/zero); [ $? = 137 ] && exit 3"
+	x := e.prepare(&oci.Task{Args: []string{"sh", "-c", script}, MemoryBytes: 24 << 20})
+	if exit := wait(t, x.launch()); exit.OOMKilled || exit.Code != 3 {
+		t.Errorf("got %+v, want exit code 3", exit)
+	}
+}
+
 func TestFIFOs(t *testing.T) {
 	e := newEnv(t)
 	t.Run("a symbolic link in a fifo's place is refused", func(t *testing.T) {
