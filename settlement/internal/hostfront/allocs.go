@@ -6,7 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // cachedAllocsMax bounds a link's cache, which starts again when it is full.
@@ -16,6 +19,7 @@ const cachedAllocsMax = 4096
 type allocation struct {
 	node, namespace, job string
 	previous             string // the allocation that it replaces
+	isRun                bool   // of `joule run`
 }
 
 var errNoAlloc = denied("no such allocation")
@@ -46,6 +50,7 @@ func (l *Link) ownAlloc(id string) (allocation, error) {
 func (l *Link) adopt(alloc object) (allocation, error) {
 	id := text(alloc["ID"])
 	a := allocation{node: text(alloc["NodeID"]), namespace: text(alloc["Namespace"]), job: text(alloc["JobID"]), previous: text(alloc["PreviousAllocation"])}
+	a.isRun = text(child(child(alloc["Job"])["Meta"])[nomad.RunMeta]) != ""
 	err := l.ownNode(a.node)
 	if isForeign(err) {
 		return allocation{}, denied("allocation %s is not this host's", id)
@@ -87,12 +92,54 @@ func (l *Link) checkAllocUpdates(request object) error {
 		if err := checkElements(update["TaskStates"], "Events"); err != nil {
 			return err
 		}
+		if err := l.failUnfinishedRun(update); err != nil {
+			return err
+		}
 		delete(update, "Job")
 	}
 	for _, schedulersField := range []string{"AllocsStopped", "AllocsUpdated", "Evals", "Job"} {
 		delete(request, schedulersField)
 	}
 	return nil
+}
+
+// failUnfinishedRun marks a run's task as failed if it was lost or cut off (rule R4). Its client reports it as complete,
+// and Nomad would then place no replacement, or stop one that had to wait for room.
+func (l *Link) failUnfinishedRun(update object) error {
+	id := text(update["ID"])
+	known, err := l.ownAlloc(id)
+	if err != nil && !errors.Is(err, errNoAlloc) {
+		return err
+	}
+	var dead []object
+	for _, state := range child(update["TaskStates"]) {
+		if text(child(state)["State"]) == "dead" {
+			dead = append(dead, child(state))
+		}
+	}
+	if !known.isRun || len(dead) == 0 {
+		return nil
+	}
+	reply, err := l.lookUp("Alloc.GetAlloc", object{"AllocID": id})
+	if err != nil {
+		return err
+	}
+	stored := &api.AllocationListStub{DesiredDescription: text(child(reply["Alloc"])["DesiredDescription"])}
+	for _, state := range dead {
+		if nomad.WasLost(stored) || nomad.WasDrained(stored) && !endedByItself(state) {
+			state["Failed"] = true
+		}
+	}
+	return nil
+}
+
+func endedByItself(deadTask object) bool {
+	state := &api.TaskState{State: "dead"}
+	events, _ := elements(deadTask["Events"]) // checkAllocUpdates has checked them
+	for _, e := range events {
+		state.Events = append(state.Events, &api.TaskEvent{Type: text(e["Type"]), Message: text(e["Message"])})
+	}
+	return nomad.EndedByItself(state)
 }
 
 func (l *Link) checkIdentities(request object) error {
