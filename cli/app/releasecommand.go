@@ -1,7 +1,6 @@
 package app
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,8 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/runjudge"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
@@ -82,14 +83,13 @@ func (d *Deployment) awaitRelease(ctx context.Context, id string, since uint64, 
 				continue
 			}
 			alloc = a.ID
-			switch a.ClientStatus {
-			case api.AllocClientStatusComplete:
-				if a.DesiredStatus != api.AllocDesiredStatusRun {
-					return alloc, errors.New("it was stopped")
-				}
+			run := &joulev1.Run{}
+			runjudge.Judge(run, runjudge.Facts{Job: runjudge.Withdrawn, Allocs: []*api.AllocationListStub{a}}) // it gets one attempt
+			if run.State == joulev1.RunSucceeded {
 				return alloc, nil
-			case api.AllocClientStatusFailed, api.AllocClientStatusLost:
-				return alloc, errors.New(cmp.Or(lastFailure(a), "its host was lost"))
+			}
+			if run.HasEnded() {
+				return alloc, errors.New(ShortImage(run.Detail))
 			}
 		}
 	}
@@ -97,17 +97,6 @@ func (d *Deployment) awaitRelease(ctx context.Context, id string, since uint64, 
 		return "", fmt.Errorf("no host had room for it within %v", limit)
 	}
 	return alloc, fmt.Errorf("it didn't end within %v (--start-limit)", limit)
-}
-
-func lastFailure(a *api.AllocationListStub) (why string) {
-	for _, state := range a.TaskStates {
-		for _, e := range state.Events {
-			if text, failed := describe(e, &Spec{}); failed {
-				why = text
-			}
-		}
-	}
-	return why
 }
 
 // showReleaseOutput prints the end of the release command's output, if its host still has it.

@@ -17,7 +17,6 @@ import (
 const (
 	exitCantBegin  = refusal.ExitInternal
 	exitInvalid    = refusal.ExitInvalid
-	exitBudget     = refusal.ExitInsufficient
 	exitIncomplete = 123 // input, output or files didn't arrive whole
 	exitTimeout    = batchinit.ExitTimeLimit
 	exitStopped    = 125

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,29 +14,34 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/events"
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/runjudge"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 const (
-	// The bounds of the backoff for a command that lacks funds.
-	fundsBackoffMin, fundsBackoffMax = 5 * time.Second, time.Minute
+	// The bounds of the backoff before a job is submitted again.
+	backoffMin, backoffMax = 5 * time.Second, time.Minute
 	// outageMax is how long Nomad may fail to answer before the run gives up.
 	outageMax = 10 * time.Minute
 )
 
 // follower watches a job until its command has ended, and determines the run's result.
 type follower struct {
-	cantStart string // why it is being tried on another host
-
 	*submission
 	abort          context.CancelCauseFunc // stops the job and fails the run
 	stdin          io.Reader
 	stdout, stderr *spool
 	events         *events.Stream
 
+	record    *joulev1.Run // what the judge has found so far
+	verdict   runjudge.Verdict
+	withdrawn string          // why the job is no longer this run's
+	gaveUp    bool            // no other host is left on which to try a failed start
+	isOwn     map[string]bool // by allocation: another run may have taken the job's name
+
 	attempt      *attempt // the latest that began
 	repeated     bool     // standard output holds bytes of an earlier attempt
-	verified     string   // the latest allocation known to be of this run
 	checkpoint   []string // the names in the last checkpoint that was fetched
 	results      []string // the names in the last /out that was fetched
 	waitingSince time.Time
@@ -60,9 +66,9 @@ func (f *follower) printStatus(format string, args ...any) {
 
 // run follows the job to its end, waits for its output and files, and returns the result.
 func (f *follower) run(ctx context.Context) (exit int, err error) {
-	end, err := f.watch(ctx)
+	err = f.watch(ctx)
 	if err == nil {
-		exit, err = outcome(f.name, end)
+		exit, err = f.outcome()
 	}
 	if f.attempt != nil {
 		err = errors.Join(err, f.attempt.finish())
@@ -73,120 +79,131 @@ func (f *follower) run(ctx context.Context) (exit int, err error) {
 	return exit, err
 }
 
-// watch returns the event of the command's end, or why there will be none.
-func (f *follower) watch(ctx context.Context) (*api.TaskEvent, error) {
-	f.waitingSince = time.Now()
+// watch returns nil once the judge has found the run's end, or else why this client has given up.
+func (f *follower) watch(ctx context.Context) error {
+	f.record, f.isOwn, f.waitingSince = &joulev1.Run{State: joulev1.RunWaiting}, map[string]bool{}, time.Now()
 	for answered := time.Now(); pause(ctx, pollEvery); {
-		end, err := f.poll(ctx)
+		err := f.poll(ctx)
 		_, final := errors.AsType[*Error](err)
 		switch {
-		case end != nil || final || ctx.Err() != nil:
-			return end, cmp.Or(err, ctx.Err())
+		case f.record.HasEnded() || final || ctx.Err() != nil:
+			return cmp.Or(err, ctx.Err())
 		case err == nil:
 			answered = time.Now()
 		case forbidden(err) || time.Since(answered) > outageMax:
-			return nil, failure(exitStopped, "%s can't be followed any more: %w", f.name, err)
+			return failure(exitStopped, "%s can't be followed any more: %w", f.name, err)
 		default:
 			f.printStatus("Nomad is unreachable, the job keeps running: %v", err)
 			pause(ctx, time.Second)
 		}
 	}
-	return nil, ctx.Err()
+	return ctx.Err()
 }
 
-// poll checks the job once, and returns the termination event if the command has ended. An
-// *Error ends the run; any other error is a failed call to Nomad.
-func (f *follower) poll(run context.Context) (*api.TaskEvent, error) {
+// poll checks the job once. An *Error ends the run; any other error is a failed call to Nomad.
+func (f *follower) poll(run context.Context) error {
 	ctx, cancel := context.WithTimeout(run, callTimeout)
 	defer cancel()
-	last, err := f.latestAllocation(ctx)
+	job, err := f.judge(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	state := taskState(last)
-	began, lost := !state.StartedAt.IsZero(), last.ClientStatus == api.AllocClientStatusLost
-	wanted := last.DesiredStatus == api.AllocDesiredStatusRun && !lost
+	last := f.verdict.Alloc
+	began := !taskState(last).StartedAt.IsZero()
 	if began {
 		if err := f.attach(run, last); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	if end := nomad.Termination(state); end != nil {
-		if !wanted { // Nomad may have placed a replacement, which has nothing left to do
+	switch {
+	case f.record.HasEnded():
+		if began && last.DesiredStatus != api.AllocDesiredStatusRun { // Nomad may have placed a replacement, which has nothing left to do
 			if err := f.stop(ctx); err != nil {
 				f.printStatus("%s: %v", f.name, err)
 			}
 		}
-		return end, nil
-	}
-	if wanted && !hasEnded(last) {
-		if began {
-			f.waitingSince = time.Now()
-		} else {
-			f.printDownload(last)
-		}
-		return nil, f.checkWait(began)
-	}
-	job, withdrawn, err := f.current(ctx)
-	switch ending := began && !hasEnded(last) && !lost; {
-	case err != nil:
-		return nil, err
-	case ending && (f.withdrawnAt.IsZero() || time.Since(f.withdrawnAt) < stopWait):
-		f.withdrawnAt, f.waitingSince = cmp.Or(f.withdrawnAt, time.Now()), time.Now()
-		return nil, nil
-	case withdrawn != "":
-		return nil, failure(exitStopped, "%s was stopped: %s", f.name, withdrawn)
-	case wanted && began:
-		return nil, failure(exitStopped, "%s was stopped: %s", f.name, whyFailed(last))
-	case wanted:
-		err = f.handleStartFailure(ctx, job, last)
+		return nil
+	case f.record.State == joulev1.RunRunning:
+		f.waitingSince = time.Now()
+		return f.checkStop()
+	case f.isPlaced():
+		f.printDownload(last)
+	case job == nil: // the next poll reads it
 	case began && f.spec.Stdin:
-		return nil, f.stdinConsumedError()
-	case *job.Status == "dead":
-		err = f.failDeadJob(ctx, last)
+		return f.stdinConsumedError()
+	case runjudge.StateOf(job) == runjudge.Dead:
+		err = f.startAgain(ctx, job)
 	default:
-		err = f.printPlacementFailure(ctx)
+		err = f.printPlacementFailure(ctx, job)
 	}
+	if err != nil {
+		return err
+	}
+	return f.checkWait()
+}
+
+// isPlaced reports whether the run has an allocation that is meant to run, and hasn't ended.
+func (f *follower) isPlaced() bool {
+	return f.verdict.Alloc != nil && f.verdict.Attempt.Cause == "" && f.verdict.Alloc.DesiredStatus == api.AllocDesiredStatusRun
+}
+
+// judge shows Nomad's state to the judge. It reads and returns the job only if the last poll found the run without a host.
+func (f *follower) judge(ctx context.Context) (job *api.Job, err error) {
+	facts := runjudge.Facts{Job: runjudge.Live, TimeLimit: f.needs.TimeLimit, UsesBucket: f.needs.UsesBucket}
+	if !f.isPlaced() {
+		job, f.withdrawn, err = f.current(ctx)
+		if err != nil {
+			return nil, err
+		}
+		facts.Job = runjudge.StateOf(job)
+	}
+	if f.gaveUp {
+		facts.Job = runjudge.Withdrawn
+	}
+	facts.Allocs, err = f.allocations(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return nil, f.checkWait(false)
+	f.verdict = runjudge.Judge(f.record, facts)
+	return job, nil
 }
 
-// latestAllocation returns this run's newest allocation, or an empty one if there is none.
-// It also notifies the current attempt if its task has ended or is lost.
-func (f *follower) latestAllocation(ctx context.Context) (*api.AllocationListStub, error) {
+// allocations returns those of this run, oldest first. It also notifies the current attempt if its task has ended or is lost.
+func (f *follower) allocations(ctx context.Context) ([]*api.AllocationListStub, error) {
 	allocs, _, err := f.nomad.Jobs().Allocations(f.name, true, f.queryOptions(ctx))
-	last := &api.AllocationListStub{CreateIndex: f.index}
-	lastBegun := last
+	if err != nil {
+		return nil, err
+	}
 	for _, a := range allocs {
-		if a.CreateIndex > lastBegun.CreateIndex && !taskState(a).StartedAt.IsZero() {
-			lastBegun = a
-		}
-		if a.CreateIndex > last.CreateIndex {
-			last = a
+		if _, isKnown := f.isOwn[a.ID]; !isKnown && a.CreateIndex > f.index {
+			full, _, err := f.nomad.Allocations().Info(a.ID, f.queryOptions(ctx))
+			if err != nil {
+				return nil, err
+			}
+			f.isOwn[a.ID] = full.Job != nil && full.Job.Meta[runMeta] == f.runID
 		}
 		switch {
 		case f.attempt == nil || f.attempt.alloc != a.ID:
-		case a.ClientStatus == api.AllocClientStatusLost:
+		case nomad.WasLost(a):
 			f.attempt.cancel()
 		case hasEnded(a):
 			f.attempt.taskEnded()
 		}
 	}
-	if nomad.EndedByItself(taskState(lastBegun)) {
-		last = lastBegun // a drain may have replaced it at the last moment
+	slices.SortFunc(allocs, func(a, b *api.AllocationListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	return slices.DeleteFunc(allocs, func(a *api.AllocationListStub) bool { return !f.isOwn[a.ID] }), nil
+}
+
+// checkStop gives up on a host that doesn't report the end of a stopped job's task.
+func (f *follower) checkStop() error {
+	if f.withdrawn == "" {
+		return nil
 	}
-	if err != nil || last.ID == "" || last.ID == f.verified {
-		return last, err
+	f.withdrawnAt = cmp.Or(f.withdrawnAt, time.Now())
+	if time.Since(f.withdrawnAt) > stopWait {
+		return failure(exitStopped, "%s was stopped: %s", f.name, f.withdrawn)
 	}
-	// The allocation may belong to another run that has taken the job's name.
-	full, _, err := f.nomad.Allocations().Info(last.ID, f.queryOptions(ctx))
-	if err != nil || full.Job == nil || full.Job.Meta[runMeta] != f.runID {
-		return &api.AllocationListStub{}, err
-	}
-	f.verified = last.ID
-	return last, nil
+	return nil
 }
 
 // attach starts an attempt for an allocation whose task has begun, in place of the previous
@@ -197,7 +214,6 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	case restarted && f.spec.transfers():
 		return failure(exitStopped, "%s was stopped: somebody restarted its task in Nomad", f.name)
 	case old == nil:
-		f.cantStart = ""
 		f.printStatus("%s: runs on %s", f.name, a.NodeName)
 	case old.alloc == a.ID:
 		f.repeated = f.repeated || restarted
@@ -210,7 +226,8 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 		f.printStatus("%s: its host was lost or drained, restarting on %s", f.name, a.NodeName)
 	}
 	f.events.Emit(events.Placement, events.Fields{"host": a.NodeName})
-	f.attempt, f.withdrawnAt = f.startAttempt(ctx, a.ID), time.Time{}
+	f.attempt = f.startAttempt(ctx, a.ID)
+	f.backoff, f.retryAt = 0, time.Time{}
 	if hasEnded(a) {
 		f.attempt.taskEnded()
 	}
@@ -221,55 +238,50 @@ func (f *follower) stdinConsumedError() error {
 	return failure(exitStopped, "%s was stopped: its host was lost or drained, and standard input can't be read twice", f.name)
 }
 
-func (f *follower) checkWait(began bool) error {
-	if limit := f.spec.MaxWait; !began && limit > 0 && time.Since(f.waitingSince) > limit {
+func (f *follower) checkWait() error {
+	if limit := f.spec.MaxWait; limit > 0 && time.Since(f.waitingSince) > limit {
 		return failure(exitTimeout, "%s was stopped: it didn't start within --max-wait %v", f.name, limit)
 	}
 	return nil
 }
 
-// failDeadJob fails a run whose job Nomad reports as dead. It lists the allocations again
-// first, since a short one may have come and gone after the last list.
-func (f *follower) failDeadJob(ctx context.Context, last *api.AllocationListStub) error {
-	if now, err := f.latestAllocation(ctx); err != nil || now.ID != last.ID {
-		return err
+// printPlacementFailure prints why Nomad finds no host. It gives up on a run that has never started, and has no host left to try.
+func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) error {
+	if why := runjudge.QueueReason(job.Meta[runjudge.QueuedMeta]); why != "" {
+		f.printStatus("%s waits: %s", f.name, why)
+		return nil
 	}
-	return failure(exitStopped, "%s was stopped, and Nomad doesn't start it again: %s", f.name, cmp.Or(last.DesiredDescription, "it has no allocation"))
-}
-
-// printPlacementFailure prints why Nomad finds no host. It fails a run that couldn't start, and has no host left to try.
-func (f *follower) printPlacementFailure(ctx context.Context) error {
 	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.queryOptions(ctx))
 	for _, e := range evals {
-		if why := nomad.Missing(e.FailedTGAllocs); why != "" && e.ModifyIndex >= f.index {
-			if f.cantStart != "" && !lacksOnlyRoom(e.FailedTGAllocs) {
-				return failure(exitCantBegin, "%s can't start: %s", f.name, f.cantStart)
-			}
-			f.printStatus("%s waits for a host: %s", f.name, why)
-			break
+		why := nomad.Missing(e.FailedTGAllocs)
+		if why == "" || e.ModifyIndex < *job.JobModifyIndex {
+			continue
 		}
+		f.gaveUp = f.attempt == nil && f.verdict.Attempt.GetCause() == joulev1.RunCauseCantStart && !lacksOnlyRoom(e.FailedTGAllocs)
+		if !f.gaveUp {
+			f.printStatus("%s waits for a host: %s%s", f.name, why, runjudge.CapAdvice(e.FailedTGAllocs))
+		}
+		break
 	}
 	return err
 }
 
-// handleStartFailure tries a command that didn't begin on another host, or fails the run. If a deposit
-// would help, it resubmits the job with backoff instead.
-func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, failed *api.AllocationListStub) error {
-	why := whyFailed(failed)
-	switch {
-	case nomad.LacksBudget(why):
-		return failure(exitBudget, "%s can't start: --budget is too small: %s", f.name, why)
-	case failed.ClientStatus == api.AllocClientStatusPending:
-		return nil // the task has failed, and its allocation is about to
-	case !nomad.LacksFunds(failureMessage(failed)):
-		if retried, err := f.retryElsewhere(ctx, job, failed); retried || err != nil {
+// startAgain submits the dead job of a run that goes on. It backs off after a failed start, unless another host fits.
+func (f *follower) startAgain(ctx context.Context, job *api.Job) error {
+	last := f.verdict.Attempt
+	if last.Cause == joulev1.RunCauseCantStart && f.retryAt.IsZero() {
+		retried, err := f.retryElsewhere(ctx, job, last)
+		if retried || err != nil {
 			return err
 		}
-		return failure(exitCantBegin, "%s can't start: %s", f.name, why)
 	}
-	f.printStatus("%s waits: %s", f.name, why)
-	if f.retryAt.IsZero() {
-		f.backoff = min(max(2*f.backoff, fundsBackoffMin), fundsBackoffMax)
+	if !f.verdict.Resubmit {
+		f.gaveUp = true
+		return nil
+	}
+	f.printStatus("%s waits: %s", f.name, last.Detail)
+	if f.retryAt.IsZero() && (last.Cause == joulev1.RunCauseCantStart || last.Cause == joulev1.RunCauseNoMoney) {
+		f.backoff = min(max(2*f.backoff, backoffMin), backoffMax)
 		f.retryAt = time.Now().Add(f.backoff)
 	}
 	if time.Now().Before(f.retryAt) {
@@ -278,9 +290,6 @@ func (f *follower) handleStartFailure(ctx context.Context, job *api.Job, failed 
 	f.retryAt = time.Time{}
 	// Nomad ignores a forced reschedule where a job allows no attempts, but it places a new version.
 	job.Meta[retryMeta] = fmt.Sprint(*job.Version + 1)
-	resp, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))
-	if err == nil {
-		f.index = resp.JobModifyIndex
-	}
+	_, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))
 	return err
 }

@@ -8,23 +8,18 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/internal/jobspec"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // retryElsewhere submits the job again without the host on which it couldn't start. Only another host
 // can show whether the fault is the job's. It reports false if no other host fits, or enough were tried.
-func (f *follower) retryElsewhere(ctx context.Context, job *api.Job, failed *api.AllocationListStub) (retried bool, _ error) {
-	why, _ := nomad.StartFailure(failed)
+func (f *follower) retryElsewhere(ctx context.Context, job *api.Job, failed *joulev1.RunAttempt) (retried bool, _ error) {
 	group := job.TaskGroups[0]
-	f.cantStart = why
-	if *job.JobModifyIndex > failed.CreateIndex { // the settlement servers were quicker
-		f.index = *job.JobModifyIndex
-		return true, nil
-	}
-	if why == "" || len(nomad.AvoidedHosts(group))+1 >= nomad.StartTries {
+	if len(nomad.AvoidedHosts(group))+1 >= nomad.StartTries {
 		return false, nil
 	}
-	group.Constrain(nomad.AvoidHost(failed.NodeName))
+	group.Constrain(nomad.AvoidHost(failed.Host))
 	plan, _, err := f.nomad.Jobs().Plan(job, false, f.writeOptions(ctx))
 	if err != nil {
 		return false, err
@@ -32,12 +27,11 @@ func (f *follower) retryElsewhere(ctx context.Context, job *api.Job, failed *api
 	if len(plan.FailedTGAllocs) > 0 && !lacksOnlyRoom(plan.FailedTGAllocs) {
 		return false, nil
 	}
-	resp, _, err := f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))
+	_, _, err = f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))
 	if err != nil {
 		return false, err
 	}
-	f.index = resp.JobModifyIndex
-	f.printStatus("%s can't start on %s, trying another host: %s", f.name, failed.NodeName, why)
+	f.printStatus("%s can't start on %s, trying another host: %s", f.name, failed.Host, failed.Detail)
 	return true, nil
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/events"
 	"github.com/joulecloud/joule/cli/internal/jobspec"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 const (
@@ -55,6 +56,7 @@ func (r *Runner) Close() { r.nomad.Close() }
 type submission struct {
 	nomad *api.Client
 	spec  *Spec
+	needs nomad.RunNeeds
 	name  string
 	runID string // in the job's metadata
 	index uint64 // Nomad's, at the registration: this run's allocations come after it
@@ -75,7 +77,7 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	r.settleNetwork(ctx, s)
 	j := s.Job()
 	r.preferSavingHosts(ctx, s, j)
-	sub := &submission{nomad: r.nomad, spec: s, name: *j.ID, runID: j.Meta[runMeta]}
+	sub := &submission{nomad: r.nomad, spec: s, needs: nomad.NeedsOfRun(j), name: *j.ID, runID: j.Meta[runMeta]}
 	asking, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	old, _, err := r.nomad.Jobs().Info(sub.name, sub.queryOptions(asking))

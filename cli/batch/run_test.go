@@ -28,6 +28,8 @@ type fakeNomad struct {
 	brokenAt string // the first read of this log breaks off
 	denied   string // part of the paths that the token may not use
 
+	resubmitted api.AllocationListStub // appears if the job is submitted again
+
 	mu  sync.Mutex
 	job *api.Job
 }
@@ -45,7 +47,11 @@ func (n *fakeNomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case p == "/v1/jobs":
 		var req api.JobRegisterRequest
 		_ = json.NewDecoder(r.Body).Decode(&req)
+		if n.job != nil && n.resubmitted.ID != "" {
+			n.allocs[0] = append(n.allocs[0], n.resubmitted)
+		}
 		n.job = req.Job
+		n.job.Canonicalize()
 		n.job.Stop, n.job.Status = new(false), new("dead")
 	case n.job == nil:
 		w.WriteHeader(http.StatusNotFound)
@@ -85,6 +91,7 @@ func TestRunNeverHidesAFault(t *testing.T) {
 	type looks = [][]api.AllocationListStub
 	exited, killing := &api.TaskEvent{Type: api.TaskTerminated}, &api.TaskEvent{Type: api.TaskKilling}
 	owes := &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: `rpc error: desc = customer "x" owes 5.00 USD for a payment that was taken back`}
+	restarted := &api.TaskEvent{Type: api.TaskTerminated, Message: "the host restarted (code: interrupted)"}
 	done, cutOff := looks{{deadAlloc(1, "run", exited)}}, deadAlloc(1, "stop", killing, exited)
 	whole := map[string]string{"main.stdout.0": "a", "main.stdout.1": "b"}
 	var wg sync.WaitGroup
@@ -100,7 +107,8 @@ func TestRunNeverHidesAFault(t *testing.T) {
 		"logs forbidden":     {&fakeNomad{allocs: done, denied: "/fs/"}, 123, "", "read-fs"},
 		"token revoked":      {&fakeNomad{denied: "/allocations"}, 125, "", "can't be followed"},
 		"debt":               {&fakeNomad{allocs: looks{{deadAlloc(1, "run", owes)}, {deadAlloc(2, "run", exited)}}, logs: whole}, 0, "ab", `waits: customer "x" owes`},
-		"never replaced":     {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", killing)}}}, 125, "", "doesn't start it again"},
+		"never replaced":     {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", killing)}}, resubmitted: deadAlloc(2, "run", exited), logs: whole}, 0, "ab", "waits: it was stopped"},
+		"host restarted":     {&fakeNomad{allocs: looks{{deadAlloc(1, "run", restarted)}}, resubmitted: deadAlloc(2, "run", exited), logs: map[string]string{"main.stdout.0": ""}}, 0, "", "restarting on"},
 		"began twice":        {&fakeNomad{allocs: looks{{cutOff}, {cutOff, deadAlloc(2, "run", exited)}}, logs: whole}, 123, "abab", "more than once"},
 		"drained when done":  {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", exited), deadAlloc(2, "run", killing)}}, logs: whole}, 0, "ab", ""},
 	} {

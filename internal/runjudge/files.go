@@ -36,7 +36,7 @@ func (f *Facts) initHasFinished(attempt *joulev1.RunAttempt) bool {
 // started decides whether the run has lost writes.
 func sumFiles(run *joulev1.Run) {
 	sum := &joulev1.RunFiles{SavedUnixMs: run.Files.GetSavedUnixMs()} // a record drops its oldest attempts
-	var last *joulev1.RunAttempt
+	var last, lastReported *joulev1.RunAttempt
 	for _, attempt := range run.Attempts {
 		if attempt.StartedUnixMs != 0 || attempt.Files != nil {
 			last = attempt
@@ -44,17 +44,21 @@ func sumFiles(run *joulev1.Run) {
 		sum.SavedUnixMs = max(sum.SavedUnixMs, attempt.Files.GetSavedUnixMs())
 		sum.BucketWaitMs += attempt.Files.GetBucketWaitMs()
 		if attempt.Files != nil {
-			run.Files = sum
+			lastReported = attempt
 		}
 	}
+	if lastReported == nil {
+		return
+	}
+	run.Files = sum
 	sum.Detail = last.GetFiles().GetDetail()
 	if !run.HasEnded() {
 		return
 	}
 	sum.Complete = last.GetFiles().GetComplete()
-	// An older host reports nothing. If its command has ended by itself, it is unknown what was saved.
-	isUnknown := last.GetFiles() == nil && isFinal(last)
-	sum.WritesLost = !sum.Complete && !isUnknown
+	// An attempt without a report has ended while it loaded its files, or its host is of release 0.6.
+	isMadeGood := last != lastReported && isFinal(last)
+	sum.WritesLost = lastReported.Files.WritesLost && !isMadeGood
 }
 
 // DescribeFiles puts a run's or an attempt's files in words; "" if nothing is known. moment formats a time.

@@ -75,7 +75,6 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	sc.Secrets, sc.BucketJobs, sc.JobMetrics = allocs, allocs, metrics.JobsHandler
 	sc.APIKeys, sc.Evidence, sc.ACME = allocs, allocs, allocs
-	sc.EndedRuns = allocs.EndedRuns
 	if sc.SecretsKey, err = cfg.secretsKey(); err != nil {
 		return err
 	}
@@ -110,7 +109,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	}
 	p := &parts{node: n, agent: agent, witness: witness.New(), nomad: view, courier: sc.Courier, log: log}
 	p.runs = runs.New(allocs.API(), n, log)
-	sc.Runs = p.runs
+	sc.Runs, sc.EndedRuns = p.runs, p.runs.Ended
 	if p.courier.Webhooks != nil {
 		p.courier.Webhooks.Details = p.runs.WebhookDetails
 	}
@@ -133,7 +132,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err := p.openMarket(&cfg, &sc); err != nil {
 		return err
 	}
-	p.tenants, err = cfg.serveTenants(&sc, n, view, p.market, log)
+	p.tenants, err = cfg.serveTenants(&sc, n, view, p.market, p.runs, log)
 	if err != nil {
 		return err
 	}

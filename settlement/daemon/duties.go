@@ -117,7 +117,8 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.SetController(p.failover)
 	p.agent.SetSizes(scaler.Sized)
 	followKeys := func(ctx context.Context) { p.directory.FollowAPIKeys(ctx, p.nomad.WatchAPIKeys().Next) }
-	return []func(context.Context){p.nomad.state.Run, p.openWitness, p.directory.Run, followKeys, evictor.Observe, p.tenants.Watch, p.starts.Run, p.gpuRounds.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	followRuns := func(ctx context.Context) { p.runs.Follow(ctx, p.nomad.state) }
+	return []func(context.Context){p.nomad.state.Run, p.openWitness, p.directory.Run, followKeys, followRuns, evictor.Observe, p.tenants.Watch, p.starts.Run, p.gpuRounds.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
 }
 
 func (p *parts) services() []*services.Service {

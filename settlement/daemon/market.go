@@ -74,7 +74,6 @@ func (p *parts) heldGPUs(host string) int {
 // marketDuties returns the leader's duties in the market.
 func (p *parts) marketDuties() []leader.Duty {
 	steering := &market.Steering{Market: p.market, Managed: p.tenants.Managed}
-	reruns := &reliability.Reruns{State: p.nomad.state, Nomad: p.nomad.Client, Log: p.log}
 	respreader := &reliability.Respreader{Ledger: p.node, Services: p.services, Log: p.log,
 		Move: func(ctx context.Context, job nomad.JobID, alloc string) (bool, error) {
 			if p.tenants.Managed(ctx) != nil { // package tenants reports it
@@ -82,5 +81,5 @@ func (p *parts) marketDuties() []leader.Duty {
 			}
 			return p.market.SpreadOut(ctx, job, alloc)
 		}}
-	return []leader.Duty{steering.Run, p.judge.Run, reruns.Run, respreader.Run}
+	return []leader.Duty{steering.Run, p.judge.Run, respreader.Run}
 }

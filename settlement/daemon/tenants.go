@@ -9,6 +9,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/runs"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/server"
@@ -99,7 +100,7 @@ func (c QuotaConfig) over(base admission.Quota) (admission.Quota, error) {
 }
 
 // serveTenants makes the server serve Nomad's API to customers, and returns what watches their jobs.
-func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView, m *market.Market, log *slog.Logger) (*tenants.Tenants, error) {
+func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView, m *market.Market, records *runs.Records, log *slog.Logger) (*tenants.Tenants, error) {
 	cfg, err := c.Tenants.read()
 	if err != nil {
 		return nil, err
@@ -108,7 +109,7 @@ func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView,
 	t.State = client.state
 	client.UseHostTokens(t.HostToken)
 	api := &front.Front{Tenants: t, Ledger: n, Market: m, Nomad: client.API(), Transport: client.Transport(), Log: log,
-		AllTakeLocations: n.AllTakeLocations}
+		AllTakeLocations: n.AllTakeLocations, Enqueue: records.Enqueue}
 	sc.NomadAPI, sc.SetUpNamespace, sc.TenantAlerts = api.Serve, t.SetUp, t.Alerts
 	return t, nil
 }

@@ -26,7 +26,7 @@ var templateFuncs = template.FuncMap{
 	"cores": cores, "gib": gib, "mainPrice": mainPrice, "priceUnit": priceUnit, "tone": tone, "sentence": sentence, "withCode": withCode, "some": some,
 	"customerURL": customerURL, "supplierURL": supplierURL, "jobURL": jobURL, "hostURL": hostURL, "targetURL": targetURL,
 	"newKey": rand.Text, "rounded": rounded, "invoiceTitle": invoice.Title, "invoiceRemark": invoice.Remark, "invoiceAmount": invoice.Signed, "percent": money.FormatPPM,
-	"runTone": runTone, "processors": processors, "memory": memory, "describeBody": joulev1.DescribeBody,
+	"runTone": runTone, "runFiles": runFiles, "processors": processors, "memory": memory, "describeBody": joulev1.DescribeBody,
 	"clock":      func(unixMs int64) string { return time.UnixMilli(unixMs).UTC().Format("2 Jan 15:04:05") },
 	"running":    func(nusd int64) string { return withDollar(decimal(nusd, 4)) },
 	"ago":        func(ms int64) string { return durations.Short(uint64(ms)) + " ago" },

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/joulecloud/joule/internal/runjudge"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -30,3 +31,5 @@ func runTone(run *joulev1.Run) string {
 	}
 	return tone(severities[run.State])
 }
+
+func runFiles(files *joulev1.RunFiles) string { return runjudge.DescribeFiles(files, moment) }

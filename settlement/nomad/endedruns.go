@@ -3,11 +3,13 @@ package nomad
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/runjudge"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // The keys of a job's metadata that `joule run` sets.
@@ -17,7 +19,7 @@ const (
 	RetriesMeta  = "joule_retries"  // counts the uses of `joule retry`
 )
 
-// EndedRun is a detached run whose job is dead.
+// EndedRun is a detached run that has ended.
 type EndedRun struct {
 	Job, ID string
 	Alloc   string // its last; "": it never had one
@@ -27,6 +29,8 @@ type EndedRun struct {
 }
 
 // EndedRuns returns those of a namespace, with two calls however many there are. Nomad forgets them after some hours.
+//
+// Deprecated: RunService has the runs' records, which also know the ledger and earlier attempts.
 func (c *Client) EndedRuns(ctx context.Context, namespace string) (runs []EndedRun, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
@@ -48,53 +52,27 @@ func (c *Client) EndedRuns(ctx context.Context, namespace string) (runs []EndedR
 		byJob[a.JobID] = append(byJob[a.JobID], a)
 	}
 	for _, j := range jobs {
-		if !awaitsRerun(j, byJob[j.ID]) {
-			runs = append(runs, endOf(j, byJob[j.ID]))
+		run := judgeDeadJob(j, byJob[j.ID])
+		if run.HasEnded() {
+			runs = append(runs, EndedRun(runjudge.EndingOf(run)))
 		}
 	}
 	return runs, nil
 }
 
-func newestOf(allocs []*api.AllocationListStub) *api.AllocationListStub {
-	return slices.MaxFunc(allocs, func(a, b *api.AllocationListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
-}
-
-// awaitsRerun reports whether the leader is about to start a dead job again.
-func awaitsRerun(j *api.JobListStub, allocs []*api.AllocationListStub) bool {
-	if j.Stop || len(allocs) == 0 {
-		return false
+// judgeDeadJob judges by the allocations of the newest version that has any, since older ones may be another run's.
+func judgeDeadJob(j *api.JobListStub, allocs []*api.AllocationListStub) *joulev1.Run {
+	facts := runjudge.Facts{Job: runjudge.Dead, Now: time.Now()}
+	if j.Stop {
+		facts.Job = runjudge.Withdrawn
 	}
-	last := newestOf(allocs)
-	return WasInterrupted(last) && MayRerun(len(allocs), time.Unix(0, last.ModifyTime))
-}
-
-// endOf judges a dead job by its newest allocation.
-func endOf(j *api.JobListStub, allocs []*api.AllocationListStub) EndedRun {
-	run := EndedRun{Job: j.ID, ID: j.Meta[RunMeta], At: time.Unix(0, j.SubmitTime), Failure: "it was stopped"}
-	if len(allocs) == 0 {
-		return run
-	}
-	last := newestOf(allocs)
-	if !j.Stop && last.ClientStatus == api.AllocClientStatusLost {
-		run.Failure = "its host was lost"
-	}
-	run.Alloc, run.At = last.ID, time.Unix(0, last.ModifyTime)
-	for _, state := range last.TaskStates { // a run has one task
-		run.Began = state != nil && !state.StartedAt.IsZero()
-		switch end := Termination(state); {
-		case end == nil && !run.Began:
-			why, _ := StartFailure(last)
-			run.Failure = cmp.Or(why, "its command didn't start")
-		case end == nil:
-		case end.Details["oom_killed"] == "true":
-			run.Failure = "it ran out of memory"
-		case end.Message != "":
-			run.Failure = end.Message
-		case end.ExitCode != 0 || end.Signal != 0:
-			run.Failure = fmt.Sprint("its exit code is ", cmp.Or(end.ExitCode, 128+end.Signal))
-		default:
-			run.Failure = ""
+	slices.SortFunc(allocs, func(a, b *api.AllocationListStub) int { return cmp.Compare(a.CreateIndex, b.CreateIndex) })
+	for _, a := range allocs {
+		if a.JobVersion == allocs[len(allocs)-1].JobVersion {
+			facts.Allocs = append(facts.Allocs, a)
 		}
 	}
+	run := &joulev1.Run{Name: j.ID, Id: j.Meta[RunMeta]}
+	runjudge.Judge(run, facts)
 	return run
 }

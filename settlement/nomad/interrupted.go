@@ -34,12 +34,16 @@ func WasInterrupted(a *api.AllocationListStub) bool {
 }
 
 // MayRerun reports whether a detached run with so many allocations, which was interrupted at a time, starts again.
+//
+// Deprecated: this was the rule of release 0.6. A run's record says whether it goes on.
 func MayRerun(allocations int, interrupted time.Time) bool {
 	return allocations < rerunAllocationsMax && time.Since(interrupted) < rerunWithin
 }
 
 // RerunDetached submits a detached run again, whose allocation with a create index was interrupted. It leaves other
 // jobs alone, and a run that was stopped. done is false while Nomad hasn't finished with the job.
+//
+// Deprecated: the servers resubmit a run when they bring its record up to date.
 func (c *Client) RerunDetached(ctx context.Context, id JobID, allocIndex uint64) (done bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/confinement"
+	"github.com/joulecloud/joule/internal/runjudge"
 )
 
 // Missing explains to a customer why Nomad found no host for a job's groups; "" if nothing
@@ -17,6 +18,9 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 	var out []string
 	for _, group := range slices.Sorted(maps.Keys(failed)) {
 		m := failed[group]
+		if volumes := awaitedVolumes(m); volumes != "" {
+			return runjudge.QueueReason(volumes)
+		}
 		if m.NodesEvaluated == 0 {
 			out = append(out, "no host in the job's datacenters and node pool takes work")
 			continue
@@ -33,6 +37,16 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 	return strings.Join(slices.Compact(out), "; ")
 }
 
+// awaitedVolumes names the volumes for which a run is queued, or returns "".
+func awaitedVolumes(m *api.AllocationMetric) string {
+	for why := range m.ConstraintFiltered {
+		if names, found := strings.CutPrefix(why, runjudge.QueuedTarget+" = "); found {
+			return names
+		}
+	}
+	return ""
+}
+
 // Nomad's reasons for ruling a host out, or their beginnings.
 const (
 	missingDrivers = "missing drivers"
@@ -46,6 +60,8 @@ const (
 func adviceFor(m *api.AllocationMetric) string {
 	reasons := slices.Collect(maps.Keys(m.ConstraintFiltered))
 	switch {
+	case awaitedVolumes(m) != "":
+		return "It starts when the runs ahead of it have ended: `joule runs` lists them."
 	case m.NodesEvaluated == 0:
 		return `Check the job's datacenters and node_pool: datacenters = ["*"] means any. If they are right, it starts as soon as a host there takes work.`
 	case len(m.QuotaExhausted) > 0:

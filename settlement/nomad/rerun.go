@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/runjudge"
 )
 
 // At a drain's deadline Nomad replaces every batch allocation that its servers don't know to have
@@ -12,8 +14,6 @@ import (
 // include tasks that have done all their work.
 
 const (
-	// migrated is how Nomad's scheduler describes an allocation that it stopped for a drain.
-	migrated = "alloc is being migrated"
 	// searchedCountMax is the largest group in which every start looks for an earlier run. Nomad
 	// names the predecessor only where the replacement found room at once.
 	searchedCountMax = 100
@@ -38,19 +38,17 @@ func (c *Client) earlierRun(ctx context.Context, alloc *api.Allocation, task str
 			earlier = a
 		}
 	}
-	if earlier.DesiredDescription == migrated && runsOnce(group) && finished(earlier, group) && !lacksResults(job, earlier.TaskStates[task]) {
+	if WasDrained(earlier) && runsOnce(group) && finished(earlier, group) && !lacksResults(job, earlier.TaskStates[task]) {
 		return "", fmt.Errorf("%w: its work ended in allocation %s before that was drained, and the job allows no second attempt", ErrNotWanted, earlier.ID)
 	}
 	return earlier.ID, nil
 }
 
 // WasDrained reports whether Nomad has stopped an allocation to move it to another host.
-func WasDrained(a *api.AllocationListStub) bool { return a.DesiredDescription == migrated }
+func WasDrained(a *api.AllocationListStub) bool { return runjudge.WasDrained(a) }
 
-// WasLost reports whether Nomad has given an allocation up with its node. A client that returns changes only its status.
-func WasLost(a *api.AllocationListStub) bool {
-	return a.ClientStatus == api.AllocClientStatusLost || a.DesiredDescription == "alloc is lost since its node is down"
-}
+// WasLost reports whether Nomad has given an allocation up with its node.
+func WasLost(a *api.AllocationListStub) bool { return runjudge.WasLost(a) }
 
 // lacksResults reports whether a task of `joule run` ended because it couldn't store its files. A drain causes that,
 // since a replaced task may no longer write them.
@@ -81,21 +79,5 @@ func EndedByItself(s *api.TaskState) bool {
 	return end != nil && end.Message == ""
 }
 
-// Termination returns the event of a dead task's end; nil if there is none, or if Nomad began to
-// kill the task first. A killed task's exit code says nothing: it may well be 0.
-func Termination(s *api.TaskState) (end *api.TaskEvent) {
-	if s == nil || s.State != "dead" {
-		return nil
-	}
-	for _, e := range s.Events {
-		switch e.Type {
-		case api.TaskKilling:
-			return end
-		case api.TaskRestarting:
-			end = nil
-		case api.TaskTerminated:
-			end = e
-		}
-	}
-	return end
-}
+// Termination returns the event of a dead task's end; nil if there is none, or if Nomad began to kill the task first.
+func Termination(s *api.TaskState) *api.TaskEvent { return runjudge.Termination(s) }

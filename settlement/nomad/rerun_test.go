@@ -38,7 +38,7 @@ func TestReplacementOfADrainedBatchTask(t *testing.T) {
 				state.StartedAt = time.Now()
 			}
 			answers := map[string]any{"/v1/allocation/a1": alloc, "/v1/node/n1": node, "/v1/job/job/allocations": []api.AllocationListStub{
-				{ID: "a0", Name: c.index, CreateIndex: 1, DesiredDescription: migrated, TaskStates: map[string]*api.TaskState{"main": state}}}}
+				{ID: "a0", Name: c.index, CreateIndex: 1, DesiredDescription: "alloc is being migrated", TaskStates: map[string]*api.TaskState{"main": state}}}}
 			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _ = json.NewEncoder(w).Encode(answers[r.URL.Path]) }))
 			defer srv.Close()
 			client, err := NewClient(srv.URL, "")

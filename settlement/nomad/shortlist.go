@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/runjudge"
 )
 
 // The settlement servers steer Nomad with constraints and affinities on lists of hosts. Each such list
@@ -13,7 +15,7 @@ const (
 	hostTarget    = "${attr." + HostAttribute + "}"
 	markerPrefix  = "joule:"
 	shortlistMark = markerPrefix + "shortlist"
-	cappedMark    = markerPrefix + "capped"
+	cappedMark    = runjudge.CappedMark
 	locatedMark   = markerPrefix + "located"
 	avoidPrefix   = "!"
 )

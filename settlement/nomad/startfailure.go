@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/startcode"
 )
 
@@ -57,9 +57,8 @@ func HasStarted(a *api.AllocationListStub) bool {
 	return false
 }
 
-// LacksBudget reports whether a start failed because the job's budget is too small. The ledger has one
-// code for budgets and balances, but its words never change, because digests cover them.
-func LacksBudget(why string) bool { return strings.Contains(why, " left of its budget of ") }
+// LacksBudget reports whether a start failed because the job's budget is too small.
+func LacksBudget(why string) bool { return runjudge.LacksBudget(why) }
 
 // LacksFunds reports whether a deposit may resolve a failed start.
 func LacksFunds(why string) bool {

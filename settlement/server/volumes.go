@@ -11,6 +11,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/runs"
 	"github.com/joulecloud/joule/settlement/internal/volumes"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -86,6 +87,9 @@ func (s volumeService) TransferTaskVolume(ctx context.Context, r *joulev1.Transf
 	if err != nil {
 		return nil, err
 	}
+	if step.Action == joulev1.VolumeAction_VOLUME_ACTION_REPORT {
+		return &joulev1.VolumeStepResult{}, s.reportFiles(ctx, &lease, step.Files)
+	}
 	if s.cfg.Volumes == nil {
 		return nil, errNoVolumes
 	}
@@ -109,6 +113,32 @@ func (s volumeService) TransferTaskVolume(ctx context.Context, r *joulev1.Transf
 	rescue, _ := volume.ParseMounts(job.Meta[volume.RescueMeta]) // a malformed one grants nothing
 	task.Mounts = append(task.Mounts, rescue...)
 	return s.cfg.Volumes.Step(ctx, customer, task, &step)
+}
+
+// reportFiles passes a host's report on to the record of the lease's run. Other jobs have no record.
+func (s volumeService) reportFiles(ctx context.Context, lease *ledger.Lease, files *joulev1.RunFiles) error {
+	if files == nil {
+		return invalid("step.files: required")
+	}
+	records, takesReports := s.cfg.Runs.(interface { // RunRecords is released, so it can't gain a method
+		Report(context.Context, runs.Report) error
+	})
+	if !takesReports {
+		return nil
+	}
+	job, err := s.cfg.BucketJobs.BucketJob(ctx, lease.Alloc)
+	if err != nil || job.Meta[nomad.RunMeta] == "" {
+		return err
+	}
+	err = records.Report(ctx, runs.Report{Job: nomad.JobID{Namespace: job.Namespace, ID: job.Name}, Alloc: lease.Alloc,
+		Opened: time.UnixMilli(int64(lease.Opened)), Files: files})
+	if errors.Is(err, runs.ErrTooManyReports) {
+		return refuse(joulev1.ErrorReason_ERROR_REASON_OVERLOADED, "%v", err)
+	}
+	if errors.Is(err, nomad.ErrForbidden) {
+		return fromNomad(err)
+	}
+	return err
 }
 
 func standingOf(job nomad.BucketJob) volumes.Standing {

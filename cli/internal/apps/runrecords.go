@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/runjudge"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
@@ -161,6 +162,9 @@ func writeRun(w io.Writer, run *joulev1.Run) error {
 	f.Add("command", "%.500s", strings.Join(words, " "))
 	f.Add("submitted", "%s", render.Moment(run.SubmittedUnixMs))
 	f.Add("cost", "%s USD", render.RoundedUp(float64(run.ChargedNusd)))
+	if run.Files != nil {
+		f.Add("files", "%s", runjudge.DescribeFiles(run.Files, render.Moment))
+	}
 	t := render.ReportTable([]string{"task", "host", "supplier", "began", "end"}, "SECONDS", "USD")
 	for _, a := range run.Attempts {
 		began, seconds := "-", "-"
@@ -251,23 +255,14 @@ func reportEndedRuns(in *frame.Invocation, runs []*joulev1.Run) error {
 		return err
 	}
 	for _, run := range runs {
+		if run.Files.GetWritesLost() {
+			_, _ = fmt.Fprintln(in.Deps.Err, output.Clean("warning: the files of "+run.Name+": "+runjudge.DescribeFiles(run.Files, render.Moment)))
+		}
+	}
+	for _, run := range runs {
 		if run.State != joulev1.RunSucceeded {
-			return &frame.CommandEnded{Exit: exitCodeOf(run)}
+			return &frame.CommandEnded{Exit: runjudge.ExitCode(run)}
 		}
 	}
 	return nil
-}
-
-// exitCodeOf returns the exit code of `joule run` for a run that hasn't succeeded. It is never 0.
-func exitCodeOf(run *joulev1.Run) int {
-	const exitStopped, exitKilled, exitMax = 125, 137, 255
-	switch code := int(run.GetExitCode()); {
-	case code > 0 && code <= exitMax:
-		return code
-	case run.Cause == joulev1.RunCauseOutOfMemory:
-		return exitKilled
-	case run.Cause == joulev1.RunCauseCantStart:
-		return frame.ExitInternal
-	}
-	return exitStopped
 }

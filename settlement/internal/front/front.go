@@ -43,7 +43,8 @@ type Front struct {
 	Transport http.RoundTripper // to Nomad; adds no token
 	Log       *slog.Logger
 
-	AllTakeLocations func() bool // whether every server keeps jobs in their location
+	AllTakeLocations func() bool                           // whether every server keeps jobs in their location
+	Enqueue          func(context.Context, *api.Job) error // makes a run wait for the other writers of its volumes
 
 	writers sync.Map   // namespace → chan struct{}: see request.takeTurn
 	parsing sync.Mutex // Nomad parses one job file at a time for us

@@ -111,6 +111,9 @@ func register(r *request) error {
 	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
 		return err
 	}
+	if err := r.Enqueue(r.in.Context(), req.Job); err != nil {
+		return err
+	}
 	if err := r.guardChange(*req.Job.ID, req.Job); err != nil {
 		return err
 	}

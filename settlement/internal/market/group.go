@@ -31,6 +31,7 @@ type groupState struct {
 	replaced bool     // Nomad replaces all of them, or there are none
 	avoided  []string // hosts
 	mounts   volume.Mounts
+	isRun    bool // of `joule run`
 }
 
 // spares returns how many hosts the group's shortlist has beyond those that it needs.

@@ -208,7 +208,7 @@ func stateOf(job *api.Job, group *api.TaskGroup, allocs []*api.AllocationListStu
 	if err != nil {
 		return nil, fmt.Errorf("group %q: %w", *group.Name, err)
 	}
-	g := &groupState{job: nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}, group: group, need: need}
+	g := &groupState{job: nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}, group: group, need: need, isRun: job.Meta[nomad.RunMeta] != ""}
 	g.mounts, _ = volume.ParseMounts(job.Meta[volume.Meta]) // the host refuses what can't be read
 	for _, a := range allocs {
 		ended := slices.Contains([]string{api.AllocClientStatusComplete, api.AllocClientStatusFailed, api.AllocClientStatusLost}, a.ClientStatus)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -68,7 +69,8 @@ func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, er
 	}
 	isRun := job.ParentID != nil && *job.ParentID != ""
 	hasList := methodOf(job.Job) == byShortlist || nomad.StartsLocatedRuns(job.Job)
-	if *job.Stop || isRun || !hasList || !slices.ContainsFunc(job.TaskGroups, isSteered) {
+	isQueued := job.Meta[runjudge.QueuedMeta] != "" // a new version would lose its place
+	if *job.Stop || isRun || isQueued || !hasList || !slices.ContainsFunc(job.TaskGroups, isSteered) {
 		return nil, nil
 	}
 	deployment, _, err := m.nomad.Jobs().LatestDeployment(key.ID, query(ctx, key.Namespace))
@@ -142,7 +144,12 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 	}
 	isListed := func(q *Quote) bool { return slices.Contains(old.Hosts, q.Node.Host) }
 	if !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !isListed(q) }) {
-		return false, nil
+		if !g.isRun || p.capped == old.Capped {
+			return false, nil
+		}
+		old.Capped = p.capped // the run says why it waits, and prices may have changed since its submission
+		setShortlist(g.group, old)
+		return true, nil
 	}
 	if slices.ContainsFunc(p.ranking.Quotes, isListed) {
 		if p, err = m.proposeAmongAll(g, nodes, widenFactor*len(old.Hosts)); err != nil {

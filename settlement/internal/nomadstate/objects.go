@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -22,7 +23,6 @@ type Allocation struct {
 	Started      bool          // one of its tasks has run
 	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
 	Outcome      Outcome
-	Interrupted  bool // see nomad.WasInterrupted
 }
 
 // Outcome says how an allocation ended whose tasks ran and that nobody stopped.
@@ -105,7 +105,7 @@ func allocationOf(j *allocationJSON) *Allocation {
 		a.AllocatedResources = j.AllocatedResources
 	}
 	if a.Started && !a.Stopping() {
-		a.Outcome, a.Interrupted = outcomes[a.ClientStatus], nomad.WasInterrupted(stub)
+		a.Outcome = outcomes[a.ClientStatus]
 	}
 	if why, at := nomad.StartFailure(stub); why != "" {
 		a.StartFailure = &StartFailure{Why: why, Code: nomad.StartFailureCode(stub), At: at}
@@ -138,6 +138,8 @@ type Spec struct {
 	Services  []nomad.Group // without their Numbers
 	Program   string        // see nomad.ProgramOf
 	HasInput  bool          // see nomad.HasInputMeta
+	IsRun     bool          // see nomad.RunMeta
+	IsQueued  bool          // see runjudge.QueuedMeta
 	Located   bool          // it has a nomad.Location, and starts runs that inherit its hosts
 	Index     uint64        // Nomad's, when this definition was registered
 }
@@ -149,6 +151,7 @@ func jobOf(j *api.Job) *Job {
 		Status:  *j.Status,
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
 		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
+			IsRun: j.Meta[nomad.RunMeta] != "", IsQueued: j.Meta[runjudge.QueuedMeta] != "",
 			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Located: nomad.StartsLocatedRuns(j), Index: *j.JobModifyIndex},
 	}
 }

@@ -15,6 +15,7 @@ import (
 )
 
 const (
+	followEvery  = time.Second
 	syncEvery    = 10 * time.Second
 	cleanUpEvery = 5 * time.Minute
 	roundTimeout = 2 * time.Minute

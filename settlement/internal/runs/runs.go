@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -41,8 +42,9 @@ type Records struct {
 	ledger Ledger
 	log    *slog.Logger
 
-	mu   sync.Mutex
-	seen map[string]map[string]seenJob // by namespace and name
+	mu       sync.Mutex
+	seen     map[string]map[string]seenJob // by namespace and name
+	limiters map[string]*rate.Limiter      // of reports, by allocation
 }
 
 // New returns the records in a Nomad.
@@ -76,6 +78,17 @@ func (r *Records) List(ctx context.Context, namespace string, req *joulev1.ListR
 	}
 	out.Runs, err = r.read(ctx, entries, req.WithJob)
 	return out, err
+}
+
+// Ended returns the detached runs of a namespace that have ended, and whose jobs Nomad still has.
+func (r *Records) Ended(ctx context.Context, namespace string) (ended []nomad.EndedRun, _ error) {
+	jobs, err := r.sync(ctx, namespace)
+	for _, job := range jobs {
+		if end := r.endOf(job); end != nil && job.Meta[nomad.DetachedMeta] != "" {
+			ended = append(ended, *end)
+		}
+	}
+	return ended, err
 }
 
 // find returns the records of a job. Failing that, it returns those with that label, or else those of labelled jobs
@@ -131,7 +144,7 @@ func (r *Records) current(ctx context.Context, entry *api.VariableMetadata, isWa
 	if isListed && (!isWatched || rec.run.State != joulev1.RunWaiting) {
 		return rec, nil
 	}
-	if _, err := r.refresh(ctx, job); err != nil {
+	if _, err := r.refresh(ctx, job, nil); err != nil {
 		return nil, err
 	}
 	return r.store.fetch(ctx, entry.Namespace, entry.Path)

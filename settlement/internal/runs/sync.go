@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/runjudge"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -27,6 +29,24 @@ const (
 type seenJob struct {
 	index, summaryIndex uint64
 	recheckAt           time.Time // zero: only when the job changes
+	outcome
+}
+
+// outcome is what a refresh has found.
+type outcome struct {
+	settled bool            // all runs of the name are
+	end     *nomad.EndedRun // of the run that has the job; nil: it hasn't ended
+}
+
+func isRun(job *api.JobListStub) bool { return job.Meta[nomad.RunMeta] != "" && job.ParentID == "" }
+
+// endOf returns the end of the run of a job that sync has returned, or nil.
+func (r *Records) endOf(job *api.JobListStub) *nomad.EndedRun {
+	seen, _ := r.lastSeen(nomad.JobID{Namespace: job.Namespace, ID: job.ID})
+	if seen.index != job.ModifyIndex {
+		return nil
+	}
+	return seen.end
 }
 
 func (r *Records) lastSeen(job nomad.JobID) (seenJob, bool) {
@@ -49,7 +69,7 @@ func (r *Records) sync(ctx context.Context, namespace string) ([]*api.JobListStu
 	slices.SortFunc(jobs, func(a, b *api.JobListStub) int { return cmp.Compare(a.JobModifyIndex, b.JobModifyIndex) }) // records are listed in this order
 	var firstErr error
 	for _, stub := range jobs {
-		if stub.Meta[nomad.RunMeta] != "" && stub.ParentID == "" && ctx.Err() == nil {
+		if isRun(stub) && ctx.Err() == nil {
 			delete(gone, nomad.JobID{Namespace: stub.Namespace, ID: stub.ID})
 			err := r.syncJob(ctx, stub)
 			firstErr = cmp.Or(firstErr, err)
@@ -92,11 +112,12 @@ func (r *Records) syncJob(ctx context.Context, stub *api.JobListStub) error {
 	if before.index == now.index && before.summaryIndex == now.summaryIndex && !isDue {
 		return nil
 	}
-	settled, err := r.refresh(ctx, job)
+	found, err := r.refresh(ctx, job, nil)
 	if err != nil {
 		return err
 	}
-	if !settled && stub.Status == "dead" {
+	now.outcome = found
+	if !found.settled && stub.Status == "dead" {
 		now.recheckAt = time.Now().Add(recheckAfter)
 	}
 	r.mu.Lock()
@@ -109,8 +130,8 @@ func (r *Records) syncJob(ctx context.Context, stub *api.JobListStub) error {
 }
 
 func (r *Records) syncRemovedJob(ctx context.Context, job nomad.JobID) error {
-	settled, err := r.refresh(ctx, job)
-	if err != nil || !settled {
+	found, err := r.refresh(ctx, job, nil)
+	if err != nil || !found.settled {
 		return err
 	}
 	r.mu.Lock()
@@ -119,38 +140,50 @@ func (r *Records) syncRemovedJob(ctx context.Context, job nomad.JobID) error {
 	return nil
 }
 
-// refresh brings the records of all runs of one name up to date, and reports whether they are settled.
-func (r *Records) refresh(ctx context.Context, job nomad.JobID) (settled bool, err error) {
+// refresh brings the records of all runs of one name up to date, and resubmits a detached run that can go on.
+// report may be nil.
+func (r *Records) refresh(ctx context.Context, job nomad.JobID, report *Report) (outcome, error) {
 	for range conflictsMax {
-		settled, err = r.refreshOnce(ctx, job)
+		found, err := r.refreshOnce(ctx, job, report)
 		if !errors.Is(err, errConflict) {
-			return settled, err
+			return found, err
 		}
 	}
-	return false, nil // the other server keeps it current
+	if report != nil {
+		return outcome{}, nomadError(errConflict)
+	}
+	return outcome{}, nil // the other server keeps it current
 }
 
-func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID) (settled bool, _ error) {
+func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID, report *Report) (result outcome, _ error) {
 	stored, err := r.recordsOf(ctx, job) // before Nomad's state, so that older state can't replace a newer record
 	if err != nil {
-		return false, err
+		return outcome{}, err
 	}
 	found, err := r.observe(ctx, job, stored)
 	if err != nil {
-		return false, err
+		return outcome{}, err
 	}
-	settled = true
+	result.settled = true
 	for _, o := range found {
 		old := cmp.Or(stored[o.id], &record{run: &joulev1.Run{Id: o.id, Name: job.ID}})
 		next := &record{run: proto.CloneOf(old.run), packedJob: old.packedJob, index: old.index}
+		o.report = report
+		resubmit := false
 		err := r.ledger.Read(ctx, func(l *ledger.Ledger) error {
-			next.settled = update(l, job.Namespace, next.run, o, time.Now())
+			next.settled, resubmit = update(l, job.Namespace, next.run, o, time.Now())
 			return nil
 		})
 		if err != nil {
-			return false, err
+			return outcome{}, err
 		}
-		settled = settled && next.settled
+		if resubmit {
+			r.resubmit(ctx, o)
+		}
+		result.settled = result.settled && next.settled
+		if o.job != nil && next.run.HasEnded() {
+			result.end = new(nomad.EndedRun(runjudge.EndingOf(next.run)))
+		}
 		if proto.Equal(old.run, next.run) && old.settled == next.settled {
 			continue
 		}
@@ -158,10 +191,23 @@ func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID) (settled boo
 			next.packedJob = packJob(o.spec)
 		}
 		if err := r.store.put(ctx, job.Namespace, next); err != nil {
-			return false, err
+			return outcome{}, err
 		}
 	}
-	return settled, nil
+	return result, nil
+}
+
+// resubmit makes Nomad place a dead job again, once for each allocation. After a failure, the next refresh tries again.
+func (r *Records) resubmit(ctx context.Context, o *observation) {
+	const rerunMeta = "joule_rerun" // Nomad only runs a new version of a batch job again
+	after := fmt.Sprint(o.allocs[len(o.allocs)-1].CreateIndex)
+	if o.job.Meta[rerunMeta] == after {
+		return
+	}
+	o.job.SetMeta(rerunMeta, after)
+	if err := r.register(ctx, o.job, *o.job.JobModifyIndex); err != nil {
+		r.log.WarnContext(ctx, "can't start an interrupted run again", "job", *o.job.ID, "error", err)
+	}
 }
 
 // recordsOf returns a name's records by their runs' IDs.
@@ -189,7 +235,8 @@ type observation struct {
 	job      *api.Job // nil: it was removed, or another run has taken its name
 	spec     *api.Job // job, or else the job of one of its allocations; nil: it isn't known
 	allocs   []allocation
-	unplaced string // why it finds no host
+	unplaced string  // why it finds no host
+	report   *Report // that has just arrived; may be nil
 }
 
 type allocation struct {
@@ -259,10 +306,14 @@ func (r *Records) whyUnplaced(ctx context.Context, id nomad.JobID, job *api.Job)
 	if *job.Status != "pending" {
 		return ""
 	}
+	if why := runjudge.QueueReason(job.Meta[runjudge.QueuedMeta]); why != "" {
+		return why
+	}
 	evaluations, _, _ := r.nomad.Jobs().Evaluations(id.ID, query(ctx, id.Namespace)) // the record can do without a reason
 	for _, e := range evaluations {
 		if why := nomad.Missing(e.FailedTGAllocs); why != "" && e.ModifyIndex >= *job.JobModifyIndex {
-			return why
+			advice := runjudge.CapAdvice(e.FailedTGAllocs)
+			return cut(why, detailBytesMax-len(advice)) + advice
 		}
 	}
 	return ""

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -66,8 +67,8 @@ func TestHowARunHasEnded(t *testing.T) {
 		"the time limit":            {"dead", allocs{ended(0, exited(124))}, "failed time_limit it reached its time limit of 1m0s"},
 		"a program's own 123":       {"dead", allocs{ended(0, exited(123))}, "failed exited"},
 		"a stop with exit code 0":   {"stopped", allocs{killed("")}, "stopped stopped"},
-		"a drain without room":      {"dead", allocs{killed("alloc is being migrated")}, "stopped moved"},
-		"a lost host that is back":  {"dead", allocs{killed("alloc is lost since its node is down")}, "failed host_lost"},
+		"a drain without room":      {"dead", allocs{killed("alloc is being migrated")}, "waiting  its host was drained"},
+		"a lost host that is back":  {"dead", allocs{killed("alloc is lost since its node is down")}, "waiting  its host was lost"},
 		"a move":                    {"dead", allocs{lost, killed("alloc is being migrated"), ended(0, exited(0))}, "succeeded"},
 		"a replacement is due":      {"pending", allocs{lost}, "waiting  its host was lost"},
 		"a needless replacement":    {"dead", allocs{ended(0, exited(0)), cantStart(0, "its work has ended")}, "succeeded"},
@@ -86,7 +87,7 @@ func TestHowARunHasEnded(t *testing.T) {
 			o.allocs = append(o.allocs, allocation{&stub, job})
 		}
 		run := &joulev1.Run{}
-		settled := update(ledger.New(), "acme", run, o, time.Now())
+		settled, _ := update(ledger.New(), "acme", run, o, time.Now())
 		if got := run.State + " " + run.Cause + " " + run.Detail; !strings.HasPrefix(got, c.want) || settled != run.HasEnded() || len(run.Attempts) != len(c.allocs) {
 			t.Errorf("%s: got %q with %d attempts, want %q", name, got, len(run.Attempts), c.want)
 		}
@@ -116,8 +117,38 @@ func TestTheLargestRecordFitsAVariable(t *testing.T) {
 	}
 	run := &joulev1.Run{}
 	update(ledger.New(), "acme", run, o, time.Now())
+	for _, a := range run.Attempts {
+		a.Supplier, a.LeaseId, a.ChargedNusd, a.Retry = strings.Repeat("s", 64), 1e10, 1e13, 100
+		a.Files = &joulev1.RunFiles{SavedUnixMs: 2e12, BucketWaitMs: 1e9, Detail: strings.Repeat("x", 1<<16)}
+	}
+	update(ledger.New(), "acme", run, &observation{job: job, spec: job}, time.Now())
 	text, err := protojson.Marshal(run)
 	if err != nil || len(text)+packedJobBytesMax > 63<<10 {
 		t.Errorf("a host's words make a record of %d bytes, %v", len(text), err)
+	}
+}
+
+func TestR4_ARunGoesOnIfItsSilentHostHasLostTheLease(t *testing.T) {
+	for reason, goesOn := range map[ledger.CloseReason]bool{ledger.CloseHostLost: true, ledger.CloseOperator: false} {
+		l := ledger.New()
+		for i, cmd := range []ledger.Command{
+			&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD},
+			&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"},
+			&ledger.SetRate{NUSDPerJoule: 1e9},
+			&ledger.CreateSupplier{Name: "lab"},
+			&ledger.EnrollHost{Name: "h1", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}},
+			&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 1e9}},
+			&ledger.OpenLease{Host: "h1", Namespace: "acme", Job: "j", Group: "run", Task: "main", Alloc: "a", Invocation: "i"},
+			&ledger.CloseLease{Lease: 1, Reason: reason},
+		} {
+			result := l.Apply(1, &ledger.Envelope{Key: fmt.Sprint(i), Command: cmd})
+			testkit.NoError(t, result.Err())
+		}
+		job, stub := runJob("j", "id"), ended(0, &api.TaskEvent{Type: api.TaskTerminated, Message: "stopped: the settlement cluster has closed the lease"})
+		stub.ID = "a"
+		_, resubmit := update(l, "acme", &joulev1.Run{Name: "j"}, &observation{job: job, spec: job, allocs: []allocation{{stub, job}}}, time.Now())
+		if resubmit != goesOn {
+			t.Errorf("%v: got resubmit %v", reason, resubmit)
+		}
 	}
 }

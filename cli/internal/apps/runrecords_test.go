@@ -1,0 +1,28 @@
+package apps
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/internal/testkit"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+func TestR5_WaitAndRunsShowTheVerdict(t *testing.T) {
+	run := &joulev1.Run{Name: "train", State: joulev1.RunStopped, Cause: joulev1.RunCauseBudget,
+		Attempts: []*joulev1.RunAttempt{{Cause: joulev1.RunCauseBudget}}, Files: &joulev1.RunFiles{SavedUnixMs: 1, WritesLost: true, BucketWaitMs: 90_000, Detail: "\x1b[2J"}}
+	var warned, shown strings.Builder
+	err := reportEndedRuns(&frame.Invocation{Deps: frame.Deps{Out: io.Discard, Err: &warned}}, []*joulev1.Run{run})
+	if ended, ok := errors.AsType[*frame.CommandEnded](err); !ok || ended.Exit != 6 {
+		t.Errorf("got %v, want the exit code 6 of `joule run`", err)
+	}
+	testkit.NoError(t, writeRun(&shown, run))
+	for _, got := range []string{warned.String(), shown.String()} {
+		if !strings.Contains(got, "unsaved writes are lost; billed for 1m30s") || strings.Contains(got, "\x1b") {
+			t.Errorf("got %q, want the loss, and no control character of the host", got)
+		}
+	}
+}

@@ -1,0 +1,172 @@
+package runjudge
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/startcode"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+type allocs = []api.AllocationListStub
+
+var (
+	endedAt = time.Unix(2000, 0)
+	killing = &api.TaskEvent{Type: api.TaskKilling}
+)
+
+// ended is an allocation whose task has started if its last event is a termination.
+func ended(events ...*api.TaskEvent) api.AllocationListStub {
+	state := &api.TaskState{State: "dead", Events: events}
+	if events[len(events)-1].Type == api.TaskTerminated {
+		state.StartedAt = time.Unix(1000, 0)
+	}
+	return api.AllocationListStub{ClientStatus: "failed", DesiredStatus: "run", ModifyTime: endedAt.UnixNano(), TaskStates: map[string]*api.TaskState{"main": state}}
+}
+
+func exit(code int) *api.TaskEvent { return &api.TaskEvent{Type: api.TaskTerminated, ExitCode: code} }
+
+func refused(why string) api.AllocationListStub {
+	return ended(&api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: why})
+}
+
+func stoppedByHost(why string) api.AllocationListStub {
+	return ended(&api.TaskEvent{Type: api.TaskTerminated, Message: why})
+}
+
+func stoppedByNomad(a api.AllocationListStub, why string) api.AllocationListStub {
+	a.DesiredStatus, a.DesiredDescription = "stop", why
+	return a
+}
+
+func drained(a api.AllocationListStub) api.AllocationListStub {
+	return stoppedByNomad(a, "alloc is being migrated")
+}
+
+func lost(a api.AllocationListStub) api.AllocationListStub {
+	return stoppedByNomad(a, "alloc is lost since its node is down")
+}
+
+// factsOf describes a detached run's dead job, a day after its last allocation has ended.
+func factsOf(list allocs) Facts {
+	f := Facts{Job: Dead, Detached: true, TimeLimit: time.Hour, UsesBucket: true, Now: endedAt.Add(24 * time.Hour)}
+	for i, a := range list {
+		a.ID = fmt.Sprint(i)
+		f.Allocs = append(f.Allocs, &a)
+	}
+	return f
+}
+
+func TestR5_OneEndAndOneExitCode(t *testing.T) {
+	afterKill := func(code int, message string) api.AllocationListStub {
+		return ended(&api.TaskEvent{Type: api.TaskTerminated, ExitCode: code, Message: message, Details: map[string]string{"oom_killed": "true"}})
+	}
+	needless, tooSmall := refused("its work has ended"), refused("0 left of its budget of 1 (code: cannot_pay)")
+	for name, c := range map[string]struct {
+		allocs     allocs
+		leaseCause string
+		want       string
+	}{
+		"success at a drain":             {allocs{drained(ended(exit(0))), needless}, "", "exited 0"},
+		"a crash at a drain":             {allocs{drained(ended(exit(3))), needless}, "", "exited 3"},
+		"the time limit at a drain":      {allocs{drained(ended(exit(124))), needless}, "", "time_limit 124"},
+		"two needless replacements":      {allocs{drained(ended(exit(0))), lost(ended(killing)), needless}, "", "exited 0"},
+		"too small a budget":             {allocs{tooSmall}, "", "budget 6"},
+		"too little of it after a move":  {allocs{lost(ended(killing, exit(0))), tooSmall}, "", "budget 6"},
+		"a budget that is used up":       {allocs{stoppedByHost("stopped: used up")}, "budget", "budget 125"},
+		"no money":                       {allocs{refused("too little (code: cannot_pay)")}, "", "no_money 125"},
+		"no image":                       {allocs{refused("no such image")}, "", "cant_start 1"},
+		"out of memory":                  {allocs{afterKill(137, "OOM Killed")}, "", "out_of_memory 137"},
+		"an exit after a kill":           {allocs{afterKill(3, "OOM Killed")}, "", "exited 3"},
+		"the time limit after a kill":    {allocs{afterKill(124, "OOM Killed")}, "", "time_limit 124"},
+		"a failed copy after a kill":     {allocs{afterKill(123, "OOM Killed")}, "", "incomplete 123"},
+		"no money after a kill":          {allocs{afterKill(137, "stopped: no funds")}, "no_money", "no_money 125"},
+		"a code that a shell takes as 0": {allocs{ended(nil, exit(256))}, "", "exited 125"},
+	} {
+		run, f := &joulev1.Run{}, factsOf(c.allocs)
+		f.LeaseCauses = map[string]string{"0": c.leaseCause}
+		v := Judge(run, f)
+		if got := fmt.Sprint(run.Cause, " ", ExitCode(run)); got != c.want || v.Resubmit {
+			t.Errorf("%s: got %s, resubmit %v; want %s", name, got, v.Resubmit, c.want)
+		}
+		if failure := EndingOf(run).Failure; (failure == "") != (ExitCode(run) == 0) {
+			t.Errorf("%s: the notification says %q", name, failure)
+		}
+	}
+}
+
+func TestR4_ARunThatCanGoOnIsResubmitted(t *testing.T) {
+	cutOff, restarted := ended(killing, exit(0)), stoppedByHost("the host restarted (code: interrupted)")
+	for name, c := range map[string]struct {
+		allocs allocs
+		goesOn bool
+	}{
+		"a lost host is back":            {allocs{lost(cutOff)}, true},
+		"it was lost during the start":   {allocs{lost(refused("allocation is to stop"))}, true},
+		"its replacement was stopped":    {allocs{lost(cutOff), stoppedByNomad(cutOff, "alloc not needed due to job update")}, true},
+		"its replacement couldn't start": {allocs{lost(cutOff), refused("no server answers")}, true},
+		"a drain without room":           {allocs{drained(cutOff)}, true},
+		"a shutdown without a drain":     {allocs{stoppedByHost(startcode.OwnersStop)}, true},
+		"a restart after many moves":     {append(slices.Repeat(allocs{drained(cutOff)}, 20), restarted), true},
+		"nine restarts":                  {slices.Repeat(allocs{restarted}, 9), true},
+		"ten restarts":                   {slices.Repeat(allocs{restarted}, 10), false},
+		"ten failed starts":              {append(allocs{lost(cutOff)}, slices.Repeat(allocs{refused("no such image")}, 10)...), false},
+		"a full disk":                    {allocs{stoppedByHost("stopped: its disk is full")}, false},
+	} {
+		run, f := &joulev1.Run{}, factsOf(c.allocs)
+		if v := Judge(run, f); v.Resubmit != c.goesOn || run.HasEnded() == c.goesOn {
+			t.Errorf("%s: got %s, resubmit %v", name, run.State, v.Resubmit)
+		}
+		f.Detached = false
+		if Judge(run, f).Resubmit || !run.HasEnded() {
+			t.Errorf("%s: it goes on although its client is gone", name)
+		}
+		f.Detached = true
+		if Judge(run, f).Resubmit {
+			t.Errorf("%s: it goes on after its end was recorded", name)
+		}
+		f.Job = Withdrawn
+		if Judge(&joulev1.Run{}, f).Resubmit {
+			t.Errorf("%s: it goes on although it was stopped", name)
+		}
+	}
+}
+
+func TestWhatARunHasLost(t *testing.T) {
+	cutOff := ended(killing, exit(0))
+	const allSaved, someLost = "all saved at 2000000", "last saved at 1500; unsaved writes are lost; its host says: slow"
+	for name, c := range map[string]struct {
+		allocs   allocs
+		reported int // so many attempts have reported a save
+		want     string
+	}{
+		"no report":                 {allocs{ended(exit(0))}, 0, ""},
+		"no report of a lost host":  {allocs{lost(cutOff)}, 0, ""},
+		"the last report is lost":   {allocs{ended(exit(0))}, 1, allSaved},
+		"the same after a crash":    {allocs{ended(exit(3))}, 1, allSaved + "; its host says: slow"},
+		"a failed copy":             {allocs{ended(exit(123))}, 1, someLost},
+		"a killed init":             {allocs{ended(&api.TaskEvent{Type: api.TaskTerminated, Signal: 9})}, 1, someLost},
+		"a stop":                    {allocs{cutOff}, 1, someLost},
+		"a loss and no new start":   {allocs{lost(cutOff), refused("no")}, 1, someLost},
+		"a loss that was made good": {allocs{lost(cutOff), ended(exit(0))}, 2, allSaved},
+		"a loss before any write":   {allocs{ended(exit(3)), lost(cutOff)}, 1, "last saved at 2000000"},
+		"success on an older host":  {allocs{lost(cutOff), ended(exit(0))}, 1, "last saved at 1500"},
+	} {
+		run, f := &joulev1.Run{}, factsOf(c.allocs)
+		f.Job = Withdrawn
+		for i := range c.reported {
+			run.Attempts = append(run.Attempts, &joulev1.RunAttempt{AllocId: fmt.Sprint(i), Files: &joulev1.RunFiles{SavedUnixMs: 1500, Detail: "slow"}})
+		}
+		for range 2 {
+			Judge(run, f)
+			if got := DescribeFiles(run.Files, func(ms int64) string { return fmt.Sprint(ms) }); got != c.want {
+				t.Errorf("%s: got %q, want %q", name, got, c.want)
+			}
+			f.Allocs = nil // Nomad forgets them
+		}
+	}
+}

@@ -1,0 +1,241 @@
+package runs
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// world is a server's records and a Nomad in memory, whose allocations the test makes.
+type world struct {
+	*Records
+	t        *testing.T
+	mu       sync.Mutex
+	index    uint64
+	jobs     map[string]*api.Job
+	allocs   map[string][]*api.AllocationListStub // by job; an ID is the job's name and a digit
+	vars     map[string]*api.Variable
+	unplaced string // the constraint that rules out all hosts
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, jobs: map[string]*api.Job{}, allocs: map[string][]*api.AllocationListStub{}, vars: map[string]*api.Variable{}}
+	client := testkit.Must(api.NewClient(&api.Config{Address: "http://nomad.invalid", HttpClient: &http.Client{Transport: w}}))
+	w.Records = New(client, emptyLedger{}, slog.New(slog.DiscardHandler))
+	return w
+}
+
+func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	out := httptest.NewRecorder()
+	out.Header().Set("X-Nomad-Index", "1")
+	out.Header().Set("X-Nomad-LastContact", "1")
+	err := json.NewEncoder(out).Encode(w.answer(r))
+	return out.Result(), err
+}
+
+func (w *world) answer(r *http.Request) any {
+	w.index++
+	dir, base := path.Split(r.URL.Path)
+	list := []any{}
+	switch {
+	case base == "jobs" && r.Method == http.MethodPut:
+		var req api.JobRegisterRequest
+		testkit.NoError(w.t, json.NewDecoder(r.Body).Decode(&req))
+		req.Job.JobModifyIndex = new(w.index)
+		w.jobs[*req.Job.ID] = req.Job
+		w.setStatus(*req.Job.ID, "pending")
+		return struct{}{}
+	case base == "jobs":
+		for _, j := range w.jobs {
+			list = append(list, j)
+		}
+	case base == "vars":
+		for name, v := range w.vars {
+			if strings.HasPrefix(name, r.FormValue("prefix")) {
+				list = append(list, v)
+			}
+		}
+	case base == "allocations":
+		return w.allocs[path.Base(dir)]
+	case base == "evaluations":
+		metric := &api.AllocationMetric{NodesEvaluated: 1, ConstraintFiltered: map[string]int{w.unplaced: 1}}
+		list = append(list, api.Evaluation{ModifyIndex: w.index, FailedTGAllocs: map[string]*api.AllocationMetric{"run": metric}})
+	case dir == "/v1/job/":
+		return w.jobs[base]
+	case dir == "/v1/allocation/":
+		return api.Allocation{Job: w.jobs[base[:len(base)-1]]}
+	case r.Method == http.MethodPut:
+		v := &api.Variable{}
+		testkit.NoError(w.t, json.NewDecoder(r.Body).Decode(v))
+		v.ModifyIndex = w.index
+		w.vars[v.Path] = v
+		return v
+	default:
+		return w.vars[strings.TrimPrefix(r.URL.Path, "/v1/var/")]
+	}
+	return list
+}
+
+func (w *world) setStatus(job, status string) {
+	w.index++
+	w.jobs[job].Status, w.jobs[job].ModifyIndex = &status, new(w.index)
+}
+
+func (w *world) submit(name, mounts string) {
+	job := runJob(name, "id-"+name).SetMeta(volume.Meta, mounts)
+	job.Namespace = new("acme")
+	testkit.NoError(w.t, w.Enqueue(w.t.Context(), job), w.register(w.t.Context(), job, 0))
+}
+
+// end gives a job an allocation that has ended.
+func (w *world) end(job string, events ...*api.TaskEvent) {
+	w.setStatus(job, "dead")
+	a := ended(0, events...)
+	a.ID, a.CreateIndex = fmt.Sprint(job, len(w.allocs[job])), w.index
+	w.allocs[job] = append(w.allocs[job], a)
+}
+
+func (w *world) run(name string) *joulev1.Run {
+	return testkit.Must(w.List(w.t.Context(), "acme", &joulev1.ListRunsRequest{Name: name, PageSize: 1})).Runs[0]
+}
+
+// wantPlaceable checks which jobs Nomad may place after the server's next look.
+func (w *world) wantPlaceable(when, want string) {
+	w.t.Helper()
+	testkit.NoError(w.t, w.advance(w.t.Context(), "acme"))
+	var got []string
+	for _, name := range slices.Sorted(maps.Keys(w.jobs)) {
+		if job := w.jobs[name]; *job.Status != "dead" && len(job.Constraints) == 0 {
+			got = append(got, name)
+		}
+	}
+	if strings.Join(got, " ") != want {
+		w.t.Errorf("%s: Nomad may place %q, want %s", when, got, want)
+	}
+}
+
+var interrupted = &api.TaskEvent{Type: api.TaskTerminated, Message: "the host restarted (code: interrupted)"}
+
+func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.submit("first", "x:/x")
+		w.submit("xy", "x:/x,y:/y")
+		w.submit("yx", "y:/y,x:/x")
+		w.submit("y", "y:/y")
+		w.submit("other", "z:/z,x:/x:ro")
+		w.wantPlaceable("at first", "first other")
+		if got := w.run("y").Detail; got != runjudge.QueueReason("y") {
+			t.Errorf("a queued run says %q", got)
+		}
+		w.end("other", exited(0))
+		w.end("first", interrupted)
+		w.wantPlaceable("during a move", "first")
+		w.end("first", &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: "a broken host"})
+		w.wantPlaceable("after a failed start", "")
+		w.submit("first", "x:/x")
+		w.wantPlaceable("on the next host", "first")
+		w.end("first", exited(3))
+		w.wantPlaceable("after the first", "xy")
+		w.jobs["yx"].Stop = new(true)
+		w.setStatus("yx", "dead")
+		w.end("xy", exited(0))
+		w.wantPlaceable("after a queued run was stopped", "y")
+		w.submit("xy", "x:/x,y:/y")
+		w.wantPlaceable("when an ended run is repeated", "y")
+	})
+}
+
+func TestR4_AWaitingRunSaysWhatHelps(t *testing.T) {
+	capped := (&nomad.Shortlist{Capped: true}).Constraint()
+	for constraint, want := range map[string]string{
+		capped.RTarget:                    "repeat it with a higher --max-hourly",
+		runjudge.QueuedTarget + " = work": "the runs that write volume work, at no cost",
+		"missing devices":                 "without such a GPU",
+	} {
+		w := newWorld(t)
+		w.unplaced = constraint
+		w.submit("j", "")
+		if got := w.run("j").Detail; !strings.HasSuffix(got, want) {
+			t.Errorf("got %q, want %q at its end", got, want)
+		}
+	}
+}
+
+func TestR5_NotificationsFollowTheRecords(t *testing.T) {
+	w := newWorld(t)
+	for _, name := range []string{"done", "moving", "attached"} {
+		w.submit(name, "")
+	}
+	w.end("done", exited(0))
+	w.end("done", &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: "its work has ended"})
+	w.end("moving", interrupted)
+	delete(w.jobs["attached"].Meta, nomad.DetachedMeta)
+	w.end("attached", exited(3))
+	got := testkit.Must(w.Ended(t.Context(), "acme"))
+	if len(got) != 1 || got[0].Alloc != "done0" || got[0].Failure != "" || !got[0].Began {
+		t.Errorf("got %+v, want one success", got)
+	}
+}
+
+func TestAHostsReportsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, opened := newWorld(t), time.Now()
+		w.submit("j", "")
+		w.end("j", interrupted)
+		w.end("j", exited(123))
+		report := func(alloc string, files *joulev1.RunFiles) error {
+			return w.Report(t.Context(), Report{Job: nomad.JobID{Namespace: "acme", ID: "j"}, Alloc: alloc, Opened: opened, Files: files})
+		}
+		<-time.After(time.Minute)
+		want := &joulev1.RunFiles{SavedUnixMs: time.Now().UnixMilli(), BucketWaitMs: 60_007, WritesLost: true, Detail: strings.Repeat("x", detailBytesMax)}
+		testkit.NoError(t,
+			report("j0", &joulev1.RunFiles{SavedUnixMs: 1, BucketWaitMs: 7}),
+			report("j1", &joulev1.RunFiles{SavedUnixMs: math.MaxInt64, BucketWaitMs: math.MaxInt64}),
+			report("j1", &joulev1.RunFiles{SavedUnixMs: -1, BucketWaitMs: -1, Detail: strings.Repeat("x", 1<<20)}))
+		if run := w.run("j"); !proto.Equal(run.Files, want) || run.Attempts[0].Files.SavedUnixMs != opened.UnixMilli() {
+			t.Errorf("got %.2000v, want the files %v", run, want)
+		}
+
+		var flood sync.WaitGroup
+		var stored atomic.Int32
+		for range 100 {
+			flood.Go(func() {
+				if report("j1", &joulev1.RunFiles{}) == nil {
+					stored.Add(1)
+				}
+			})
+		}
+		flood.Wait()
+		if stored.Load() > reportBurst {
+			t.Errorf("%d reports were stored at once", stored.Load())
+		}
+		testkit.NoError(t, report("j1", &joulev1.RunFiles{Complete: true}), report("j1", &joulev1.RunFiles{WritesLost: true, Detail: "late"}))
+		if files := w.run("j").Files; !files.Complete || files.WritesLost || files.Detail != "" {
+			t.Errorf("after the last report: got %v", files)
+		}
+	})
+}
