@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -239,6 +240,8 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 		RunJob: func(_ context.Context, o command.JobOptions) (string, int, error) {
 			var err error
 			if !o.Detach {
+				o.RescueVolume = regexp.MustCompile(`^run\.\w+`).ReplaceAllString(o.RescueVolume, "run.RANDOM")
+				o.FetchRescued = nil // its address changes with each build
 				_, err = fmt.Fprintf(errs, "%+v\n", o.JobSpec)
 			}
 			exit := 0

@@ -163,8 +163,7 @@ func (r *reporter) send(ctx context.Context) {
 	step, _ := proto.Marshal(&joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_REPORT, Files: report}) // the text is UTF-8 now
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, _ = r.run.VolumeStep(ctx, step) // servers of release 0.6 refuse it
-	if ctx.Err() == nil {
+	if _, err := r.run.VolumeStep(ctx, step); err == nil { // servers of release 0.6 refuse it
 		r.update(func() { r.sent = &files })
 	}
 }
