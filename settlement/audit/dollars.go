@@ -84,6 +84,7 @@ func (b *books) saleEnded(f *ledger.WithdrawalEnded) {
 		b.expectSome(expected{reason: ledger.ReasonSell, from: "withdrawing", to: "treasury", currency: ledger.JOULE, amount: int64(sale.Amount), ref: ref})
 		return
 	}
+	b.dollars.mayReturn[account] = math.MaxInt64 // the other sales get the prices that they would have had without this sale
 	b.dollars.earned[sale.Supplier] += int64(sale.Dollars)
 	b.expectSome(expected{reason: ledger.ReasonSellReturn, from: account, to: "treasury", currency: ledger.USD, amount: int64(sale.Dollars), ref: ref})
 	b.expectSome(expected{reason: ledger.ReasonSellReturn, from: "withdrawing", to: account, currency: ledger.JOULE, amount: int64(sale.Amount), ref: ref})
@@ -118,7 +119,7 @@ func (b *books) reprice(t *ledger.Transfer, from, to string) bool {
 }
 
 // checkRepricing checks after a block that each repricing has a correction or fine, which took all that sales returned.
-// After a void, only what the sales have taken limits that.
+// After a void or a failed sale, only what the sales have taken limits that.
 func (a *auditor) checkRepricing(block uint64) {
 	d := &a.books.dollars
 	for _, account := range slices.Sorted(maps.Keys(d.returned)) {

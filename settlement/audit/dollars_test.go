@@ -50,7 +50,8 @@ func (w *world) dollarPayouts() *world {
 }
 
 // revisedClaims goes on with two leases at other exchange rates, and three more sales: one fails, one is paid, and
-// one stays open. A correction then has those give JOULE back, and another has them take more.
+// one stays open. A correction then has those give JOULE back, and another has them take more. Both come again
+// once no sale is open.
 func (w *world) revisedClaims() *world {
 	w.do(ledger.RevisionClaims.Command()).must(10)
 	w.agree(&ledger.ResumeSupplier{Supplier: "seller"})
@@ -64,8 +65,8 @@ func (w *world) revisedClaims() *world {
 		w.do(openLease("sell-1", "checker", fmt.Sprint("at-", percent))).must(10)
 		w.use("sell-1", true, 900, 700, w.l.LeaseCount()).must(1000)
 		earned := w.l.DollarClaim(seller.ID).Amount - before
-		half := ledger.CorrectionLeg{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: int64(earned / 2)}
-		corrections = append(corrections, &ledger.Correct{Lease: w.l.LeaseCount(), Entry: w.l.EntryCount(), Operator: "ann", Why: "idle", Legs: []ledger.CorrectionLeg{half}})
+		quarter := ledger.CorrectionLeg{From: ledger.PartySupplier, To: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: int64(earned / 4)}
+		corrections = append(corrections, &ledger.Correct{Lease: w.l.LeaseCount(), Entry: w.l.EntryCount(), Operator: "ann", Why: "idle", Legs: []ledger.CorrectionLeg{quarter}})
 	}
 	for range 3 {
 		w.agree(&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "seller", Currency: ledger.USD, Amount: 200_000, To: "iban"})
@@ -75,10 +76,16 @@ func (w *world) revisedClaims() *world {
 	for _, correction := range corrections {
 		w.agree(correction)
 	}
+	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.l.WithdrawalCount() - 3, Ref: "late dollars"})
+	w.agree(&ledger.FailWithdrawal{Withdrawal: w.l.WithdrawalCount(), Why: "closed"})
+	for _, correction := range corrections {
+		w.agree(correction)
+	}
+	w.agree(&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "seller", Currency: ledger.USD, Amount: 200_000, To: "iban"})
 	return w
 }
 
-// repricings returns the transfers by which paid sales were repriced, for one reason.
+// repricings returns the transfers by which paid sales were repriced, for one reason, latest first.
 func (w *world) repricings(reason ledger.Reason) (transfers []*ledger.Transfer) {
 	for _, block := range w.blocks {
 		for i := range block.Entries {
@@ -87,6 +94,7 @@ func (w *world) repricings(reason ledger.Reason) (transfers []*ledger.Transfer) 
 			}
 		}
 	}
+	slices.Reverse(transfers)
 	return transfers
 }
 
@@ -107,9 +115,7 @@ func TestM20_TheAuditChecksRepricedSales(t *testing.T) {
 
 func TestM20_AFineThatRepricesASalePassesTheAudit(t *testing.T) {
 	w := fullScript()
-	for _, id := range []ledger.WithdrawalID{w.l.WithdrawalCount() - 3, w.l.WithdrawalCount()} {
-		w.agree(&ledger.ConfirmWithdrawal{Withdrawal: id, Ref: fmt.Sprint("paid ", id)})
-	}
+	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.l.WithdrawalCount(), Ref: "last dollars"})
 	before := len(w.repricings(ledger.ReasonSellReturn))
 	lease := w.l.LeaseCount() - 1
 	w.do(&ledger.ReportLease{Lease: lease, Customer: "checker", Hash: ledger.Hash{7}, Why: "zeros"}).must(10)

@@ -59,6 +59,7 @@ func (b *books) fineIssued(e *ledger.Entry, f *ledger.FineIssued) {
 		b.find(CheckFines, e, "fine %d is of supplier %d, who is not known", f.ID, f.Plan.Supplier)
 		return
 	}
+	addUpToMax(b.dollars.mayReturn, "supplier/"+s.name, 0) // sales may take more even if the balance pays nothing of the fine
 	switch n := len(b.stakes.fines); {
 	case int(f.ID) == n+1 && f.Approved == "":
 		b.stakes.fines = append(b.stakes.fines, fine{})

@@ -78,6 +78,7 @@ func (l *Ledger) Capture() *Capture {
 		earningsHolds: slices.Clone(l.earningsHolds),
 		dollarPayouts: l.dollarPayouts,
 		sales:         slices.Clone(l.sales),
+		claimBooks:    slices.Clone(l.claimBooks),
 		deadlines:     slices.Clone(l.deadlines),
 	}}
 }

@@ -50,7 +50,7 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 		l.convertAccrued(id, le, le.Unconverted, rate)
 		le.Carry = rem
 		l.pay(id, le, treasuryJoule, nj, rate)
-		l.noteEarnings(le, conversion{before: convertedBefore, dollars: total, paid: le.Paid - paidBefore, late: total > amount})
+		l.noteEarnings(le, conversion{lease: id, before: convertedBefore, dollars: total, paid: le.Paid - paidBefore, late: total > amount})
 	}
 	le.Hold -= int64(amount)
 	le.HeldNUSD -= amount
@@ -179,11 +179,12 @@ func (l *Ledger) convertWaiting(id LeaseID, le *LeaseRow, have int64) {
 	l.convertAccrued(id, le, amount, rate)
 	le.Carry = rem
 	l.pay(id, le, treasuryJoule, nj, rate)
-	l.noteEarnings(le, conversion{before: convertedBefore, dollars: amount, paid: le.Paid - paidBefore, late: true})
+	l.noteEarnings(le, conversion{lease: id, before: convertedBefore, dollars: amount, paid: le.Paid - paidBefore, late: true})
 }
 
 // conversion is an amount of a lease's USD for which its supplier was just paid.
 type conversion struct {
+	lease   LeaseID
 	before  NUSD // what the lease had converted until then
 	dollars NUSD
 	paid    NJ
@@ -198,6 +199,9 @@ func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 		return
 	}
 	earned.Dollars = l.addToClaim(le, c)
+	if le.Periods.end != 0 {
+		earned.Periods = onlyPeriod(le.Periods.end - 1)
+	}
 	l.fillHolds(le, earned)
 }
 

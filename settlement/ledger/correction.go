@@ -156,7 +156,8 @@ func (l *Ledger) correct(c *Correct) Result {
 	sums := l.corrected[c.Lease]
 	transfers := make([]Transfer, 0, CorrectionLegsMax)
 	supplier, taken := l.supplierOf(le.supplier), sums.takenBy(c.Legs, le)
-	repriced := l.planRepricing(l.now, l.correctionDeduction(c.Lease, le, taken))
+	book := l.correctedBook(c.Lease, le, taken)
+	repriced := l.planRepricing(supplier, min(l.dueBack(book), max(0, taken)))
 	left := map[AccountID]int64{ // never ranged over
 		le.supplier:   l.balance(le.supplier) + int64(repriced.total),
 		treasuryJoule: l.balance(treasuryJoule) - int64(repriced.treasury),
@@ -189,14 +190,19 @@ func (l *Ledger) correct(c *Correct) Result {
 	if res := l.checkNotFined(c.Lease, taken); res.Code != CodeOK {
 		return res
 	}
-	claim := l.claimAfterCorrection(le, taken, &repriced)
+	claim := l.DollarClaim(supplier).less(taken, le)
+	if book != nil {
+		claim = l.claimOf(book)
+	}
 	if treasury, moved := left[treasuryUSD]; moved {
 		claimed := l.claimedDollars - l.DollarClaim(supplier).Dollars + claim.Dollars
 		if res := checkCover(treasury, claimed); res.Code != CodeOK {
 			return res
 		}
 	}
-	l.reprice(repriced)
+	if book != nil {
+		l.reprice(book, repriced)
+	}
 	l.setClaim(supplier, claim)
 	l.reduceHolds(le, l.heldPartOf(c.Lease, le, taken))
 	i, row := l.corrections.add()
@@ -208,6 +214,9 @@ func (l *Ledger) correct(c *Correct) Result {
 	for i := range transfers {
 		transfers[i].Ref = ref("correction", id)
 		l.transfer(&transfers[i])
+	}
+	if book != nil {
+		l.settleBook(book, taken-max(0, repriced.total)) // the legs may have brought the treasury the JOULE that it lacked
 	}
 	l.treasuryGained()
 	return Result{ID: uint64(id)}

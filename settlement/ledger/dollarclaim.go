@@ -17,52 +17,6 @@ func (c *DollarClaim) Fields(f *Fields) {
 	Num(f, "claim_dollars", &c.Dollars)
 }
 
-// ClaimHistory is what the ledger knows of the earnings in a supplier's claims, from RevisionClaims on.
-type ClaimHistory struct {
-	LastEarned  Time
-	LowestRate  NUSD // per JOULE; 0: there has been no claim
-	HighestRate NUSD
-}
-
-// Fields implements Lister.
-func (h *ClaimHistory) Fields(f *Fields) {
-	Num(f, "last_earned", &h.LastEarned)
-	Num(f, "lowest_rate", &h.LowestRate)
-	Num(f, "highest_rate", &h.HighestRate)
-}
-
-func (h *ClaimHistory) noteRate(rate NUSD) {
-	if h.LowestRate == 0 || rate < h.LowestRate {
-		h.LowestRate = max(1, rate)
-	}
-	h.HighestRate = max(h.HighestRate, rate)
-}
-
-// adoptClaims prepares the existing claims and fines for RevisionClaims. Their earnings may have had any exchange rate.
-func (l *Ledger) adoptClaims() {
-	var remembered ClaimHistory
-	for _, rate := range l.rates {
-		if !rate.Doubtful {
-			remembered.noteRate(rate.NUSDPerJoule)
-		}
-	}
-	for id := SupplierID(1); id <= l.SupplierCount(); id++ {
-		claim := l.DollarClaim(id)
-		history := remembered
-		if claim.Amount > 0 {
-			history.noteRate(scale(claim.Dollars, nano, claim.Amount))
-		} else if l.suppliers.get(int(id)).usd == 0 { // no failed sale can give it a claim back
-			continue
-		}
-		l.suppliers.edit(int(id)).history = history
-		for _, f := range l.finesInEscrow(id) {
-			taken := l.claimedBy(&f.Plan, claim, f.Issued, 0)
-			l.fines.edit(int(f.ID)).FromClaim = taken
-			claim = claim.minus(taken)
-		}
-	}
-}
-
 // part returns the claim of so much of its JOULE, rounded down.
 func (c DollarClaim) part(amount NJ) DollarClaim {
 	switch {
@@ -167,8 +121,10 @@ func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
 	s.claim.Amount += c.paid
 	s.claim.Dollars += dollars
 	if l.follows(RevisionClaims) {
-		s.history.LastEarned = l.now
-		s.history.noteRate(l.rate().NUSDPerJoule)
+		s.recent.earned = s.recent.earned.plus(DollarClaim{Amount: c.paid, Dollars: dollars})
+		s.recent.newestLease = max(s.recent.newestLease, c.lease)
+		s.recent.include(l.rate().NUSDPerJoule)
+		le.Periods.include(onlyPeriod(s.recent.number))
 	}
 	l.claimedDollars += dollars
 	return dollars
@@ -184,18 +140,23 @@ func (l *Ledger) mayBeLentMoney(id CustomerID, late bool) bool {
 
 // trimClaim follows a payout from an account. A supplier's payout in JOULE takes what its balance has beyond the
 // claim first. Its stake doesn't count, or it could withdraw its earnings and still sell them.
-func (l *Ledger) trimClaim(payer AccountID, paid int64) (taken DollarClaim) {
+func (l *Ledger) trimClaim(payer AccountID, paid int64) {
 	a := l.accounts.get(int(payer))
 	if a.kind != accountSupplier || a.currency != JOULE {
-		return DollarClaim{}
+		return
 	}
 	id := SupplierID(a.party)
-	before := l.DollarClaim(id)
-	if before.Amount > 0 {
-		left := NJ(l.balance(payer) + l.requestedOf(payer))
-		l.setClaim(id, l.claimAfterPayout(id, NJ(paid), left))
+	b, claim := l.bookOf(id), l.DollarClaim(id)
+	if b == nil && claim.Amount == 0 {
+		return
 	}
-	return before.minus(l.DollarClaim(id))
+	left := NJ(l.balance(payer) + l.requestedOf(payer))
+	if b != nil {
+		b.apply(l.joulePayout(b, NJ(paid), left))
+		l.saveBook(b)
+	} else {
+		l.setClaim(id, claim.part(max(left, claim.Amount-NJ(paid))))
+	}
 }
 
 // ownedBy returns a supplier's JOULE in its balance and stake, in open withdrawals, and in fines that aren't final.

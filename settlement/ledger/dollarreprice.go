@@ -1,237 +1,242 @@
 package ledger
 
-// Payouts take from a claim at its average exchange rate. A correction or a fine changes that average, so it first
-// reprices the earlier payouts, as if they had come after it (rule M20). What was paid out stays as it is: a sale
-// takes less or more JOULE for its USD, and a payout in JOULE takes less or more USD from the claim.
-//
-// This file plans a repricing and carries it out. dollaraverage.go has the arithmetic.
+import (
+	"math"
+	"slices"
+)
 
-// deduction is what a correction or a fine is about to take from a claim.
-type deduction struct {
-	DollarClaim
-	supplier SupplierID
-	since    Time // payouts before this time aren't repriced
+// A correction, a fine, a void or a cancelled sale changes the inputs of a claim's fold, and so the price of earlier
+// payouts (rule M20). What was paid out stays as it is: a sale takes less or more JOULE for its USD, and a payout
+// in JOULE takes less or more USD from the claim. JOULE that can't move yet stays due, and the next sale counts it.
 
-	cardHeld  DollarClaim // the part that a card payment's hold has always kept from being sold
-	otherHeld DollarClaim // the holds of other kinds that end with the deduction
+func saleChange(w *Withdrawal) claimChange {
+	return claimChange{periods: w.Periods, payout: DollarClaim{Dollars: NUSD(w.Amount)}}
 }
 
-func (l *Ledger) correctionDeduction(id LeaseID, le *LeaseRow, taken NJ) *deduction {
-	d := &deduction{DollarClaim: le.claimFor(taken), supplier: l.supplierOf(le.supplier), since: le.Opened + 1}
-	var byCard, byOther NJ
-	for _, h := range l.holdsFrom(l.now, le.Customer) {
-		switch {
-		case h.Supplier != d.supplier:
-		case h.Reason == HoldCardPayment:
-			byCard += h.Amount
-		default:
-			byOther += h.Amount
-		}
+func (l *Ledger) openSales(id SupplierID) (changes []claimChange) {
+	for _, w := range l.openWithdrawalsOf(l.suppliers.get(int(id)).usd) {
+		changes = append(changes, saleChange(w))
 	}
-	held := l.heldPartOf(id, le, taken)
-	byCard = min(byCard, held)
-	d.cardHeld = le.claimFor(byCard)
-	d.otherHeld = le.claimFor(min(byOther, held-byCard))
-	if report, _ := l.ReportOf(id); report.holdsEarnings(l.now) {
-		d.otherHeld = d.otherHeld.plus(d.DollarClaim)
-	}
-	return d
+	return changes
 }
 
-// fineDeduction returns what a fine takes. Only a report's fine takes a lease's earnings. Others take from the
-// claim as it is, so they don't reprice the payouts from before its latest earnings.
-func (l *Ledger) fineDeduction(p *FinePlan, now Time) *deduction {
-	d := &deduction{supplier: p.Supplier, since: l.suppliers.get(int(p.Supplier)).history.LastEarned}
-	d.Amount = p.Amount
-	d.Dollars = l.penaltyDollars(p.Amount, p.Lease, now)
-	if p.Reason != FineWrongResults {
-		return d
+// withPending returns a copy of a book that has the open sales, the fines in escrow, and some more changes.
+func (l *Ledger) withPending(b *claimBook, more ...claimChange) *claimBook {
+	changes := l.openSales(b.supplier)
+	for _, f := range l.finesInEscrow(b.supplier) {
+		changes = append(changes, f.FromClaim.change(f.Plan.Taken()))
 	}
-	d.since = l.leases.get(int(p.Lease)).Opened + 1
-	if report, _ := l.ReportOf(p.Lease); report.holdsEarnings(now) {
-		d.otherHeld = l.claimedPartOf(l.reportHold(now, &report))
-	}
-	return d
+	return b.with(append(changes, more...))
 }
 
-// pastSale is a sale that is open or paid.
-type pastSale struct {
-	DollarClaim
-	withdrawal WithdrawalID
-	paid       bool
-}
-
-// pastSale returns the sale of a withdrawal. It is empty if that has failed, or was paid before RevisionClaims.
-func (l *Ledger) pastSale(w *Withdrawal) pastSale {
-	if open, isOpen := l.sales.get(uint32(w.ID)); isOpen {
-		return pastSale{DollarClaim: DollarClaim{Amount: open.Amount, Dollars: NUSD(w.Amount)}, withdrawal: w.ID}
+// dueBack returns the JOULE that sales owe their supplier after some more changes. It is negative if they must take more.
+func (l *Ledger) dueBack(b *claimBook, more ...claimChange) NJ {
+	if b == nil {
+		return 0
 	}
-	return pastSale{DollarClaim: w.FromClaim, withdrawal: w.ID, paid: true}
+	return b.sold - l.withPending(b, more...).fold().sold
 }
 
-// salesSince returns a supplier's sales from a time on, and their sum.
-func (l *Ledger) salesSince(id SupplierID, since Time) (sales []pastSale, sum DollarClaim) {
-	for _, withdrawal := range l.withdrawalsOf[l.suppliers.get(int(id)).usd] {
-		w := l.withdrawals.get(int(withdrawal))
-		if sale := l.pastSale(w); sale.Dollars > 0 && w.Requested >= since {
-			sales = append(sales, sale)
-			sum = sum.plus(sale.DollarClaim)
-		}
+// claimOf returns the claim for which the treasury must keep USD. Fines in escrow may still be voided, so it leaves them out.
+func (l *Ledger) claimOf(b *claimBook) DollarClaim {
+	claim := b.with(l.openSales(b.supplier)).fold().claim()
+	return claim.minus(DollarClaim{Amount: max(0, l.dueBack(b))})
+}
+
+// saveBook stores a book and its claim. It must follow the event's transfers, and precede any new earnings.
+func (l *Ledger) saveBook(b *claimBook) {
+	current := l.withPending(b)
+	hasPayouts := !current.fold().last.payouts.isEmpty()
+	for i := range b.periods {
+		b.periods[i].cover = current.periods[i].cover
 	}
-	return sales, sum
-}
-
-// joulePayoutsSince returns the payouts in JOULE that have taken from a supplier's claim from a time on, and their sum.
-func (l *Ledger) joulePayoutsSince(id SupplierID, since Time) (payouts []WithdrawalID, sum DollarClaim) {
-	for _, withdrawal := range l.withdrawalsOf[l.suppliers.get(int(id)).joule] {
-		if w := l.withdrawals.get(int(withdrawal)); w.FromClaim.Amount > 0 && w.Ended >= since {
-			payouts = append(payouts, withdrawal)
-			sum = sum.plus(w.FromClaim)
-		}
+	s := l.suppliers.edit(int(b.supplier))
+	if b.fromStake > 0 { // forget what the supplier has withdrawn or staked again
+		f := b.with(nil).fold()
+		balance := NJ(l.balance(s.joule)+l.requestedOf(s.joule)) + l.finedEarnings(b.supplier)
+		b.fromStake = min(b.fromStake, max(0, f.covered+b.otherJoule(f, balance)))
 	}
-	return payouts, sum
+	l.claimBooks.put(*b)
+
+	s.recent.earned = DollarClaim{}
+	p := current.latest()
+	s.recent.number = p.number
+	if hasPayouts || !p.cover.isEmpty() || p.uncollected > 0 {
+		s.recent.number = p.number + 1 // later earnings must not change these
+	}
+	claim := l.claimOf(b)
+	claim.Amount = min(claim.Amount, l.ownedBy(b.supplier))
+	claim.Dollars = min(claim.Dollars, NUSD(l.balance(treasuryUSD))-l.claimedDollars+s.claim.Dollars)
+	l.setClaim(b.supplier, claim)
 }
 
-// repricing is what a supplier's payouts give back to its claim. The amounts are negative if they take more.
+// repricing is the JOULE that sales give back to a supplier. The amounts are negative if they take more.
 type repricing struct {
-	supplier SupplierID
-	parts    []Sale
+	open     []Sale
+	treasury NJ // for the paid sales
 	total    NJ
-	treasury NJ // the part of total that paid sales have
-
-	joulePayouts []WithdrawalID
-	paidOut      DollarClaim // their sum
-	dollars      NUSD        // what they give back
 }
 
-// addToPlan has a sale give back an amount, as far as the sale and the treasury have it.
-func (l *Ledger) addToPlan(plan *repricing, sale pastSale, amount NJ) {
-	amount = min(amount, sale.Amount)
-	if sale.paid {
-		amount = min(amount, NJ(l.balance(treasuryJoule))-plan.treasury)
-		plan.treasury += amount
+// planRepricing says how much of the JOULE that is due can move, and changes nothing. Open sales come first.
+func (l *Ledger) planRepricing(id SupplierID, due NJ) (plan repricing) {
+	s := l.suppliers.get(int(id))
+	due = max(due, -NJ(l.balance(s.joule)))
+	for _, w := range slices.Backward(l.openWithdrawalsOf(s.usd)) {
+		sale, _ := l.sales.get(uint32(w.ID))
+		sale.Amount = min(sale.Amount, due-plan.total)
+		plan.open = append(plan.open, sale)
+		plan.total += sale.Amount
 	}
-	if amount != 0 {
-		plan.total += amount
-		plan.parts = append(plan.parts, Sale{Withdrawal: sale.withdrawal, Amount: amount})
-	}
-}
-
-// planRepricing says how a deduction reprices earlier payouts, and changes nothing.
-func (l *Ledger) planRepricing(now Time, d *deduction) repricing {
-	plan := repricing{supplier: d.supplier}
-	if !l.follows(RevisionClaims) {
-		return plan
-	}
-	plan.joulePayouts, plan.paidOut = l.joulePayoutsSince(d.supplier, d.since)
-	pool := l.poolOf(now, d)
-	l.planSales(&plan, d, pool)
-	if len(plan.joulePayouts) == 0 {
-		return plan
-	}
-	pool.free.Amount += plan.total
-	atHighestRate := worth(int64(plan.paidOut.Amount), l.suppliers.get(int(d.supplier)).history.HighestRate)
-	allowed := max(0, atHighestRate-plan.paidOut.Dollars)
-	plan.dollars = max(-allowed, min(pool.overpaidDollars(plan.paidOut), plan.paidOut.Dollars))
+	plan.treasury = min(due-plan.total, NJ(l.balance(treasuryJoule)))
+	plan.total += plan.treasury
 	return plan
 }
 
-// poolOf divides a supplier's claim as it matters to a deduction.
-func (l *Ledger) poolOf(now Time, d *deduction) claimPool {
-	var holds DollarClaim
-	for _, h := range l.EarningsHolds(now, d.supplier) {
-		holds = holds.plus(l.claimedPartOf(h))
-	}
-	whole := l.claimAfterFines(d.supplier).minus(d.cardHeld)
-	free := whole.minus(holds.minus(d.cardHeld).minus(d.otherHeld))
-	return claimPool{free: free, held: whole.minus(free), taken: d.minus(d.cardHeld)}
-}
-
-// planSales adds the sales to a plan. They share the repricing with the plan's payouts in JOULE.
-func (l *Ledger) planSales(plan *repricing, d *deduction, pool claimPool) {
-	sales, sold := l.salesSince(d.supplier, d.since)
-	if len(sales) == 0 {
-		return
-	}
-	all := sold.plus(plan.paidOut)
-	returned := min(scaleSigned(pool.oversoldJoule(all), sold.Dollars, all.Dollars), sold.Amount)
-	if returned < 0 {
-		spare := NJ(l.balance(l.suppliers.get(int(d.supplier)).joule)) - d.Amount
-		allowed := l.mostJouleFor(d.supplier, sold.Dollars) - sold.Amount
-		returned = min(0, max(returned, -spare, -allowed))
-	}
-	for _, sale := range sales {
-		var part NJ
-		if returned > 0 {
-			part = scale(returned, sale.Amount, sold.Amount)
-		} else {
-			part = scaleSigned(returned, sale.Dollars, sold.Dollars)
-		}
-		l.addToPlan(plan, sale, part)
-		returned -= part
-		sold = sold.minus(sale.DollarClaim)
-	}
-}
-
-// repriceForFinalFine must precede taking a final fine from the claim. Payouts during its escrow have had the
-// exchange rate that a void would have given, if that was worse.
-func (l *Ledger) repriceForFinalFine(f *Fine) {
-	plan := l.planRepricing(l.now, &deduction{DollarClaim: f.FromClaim, supplier: f.Plan.Supplier, since: f.Issued})
-	if plan.total >= 0 && plan.dollars >= 0 {
-		l.reprice(plan)
-		f.FromClaim.Dollars -= plan.dollars
-	}
-}
-
-// undoRepricing must follow the transfers that return a voided fine. A sale that has failed since has nothing to undo.
-func (l *Ledger) undoRepricing(f *Fine) {
-	plan := repricing{supplier: f.Plan.Supplier}
-	available := min(f.Plan.FromEarnings, l.DollarClaim(plan.supplier).Amount)
-	for _, part := range f.Repriced {
-		if sale := l.pastSale(l.withdrawals.get(int(part.Withdrawal))); sale.Dollars > 0 {
-			l.addToPlan(&plan, sale, -min(part.Amount, available+plan.total))
-		}
-	}
-	l.reprice(plan)
-	if plan.treasury < 0 {
-		l.treasuryGained()
-	}
-}
-
-// reprice carries out a plan. The caller adds the plan's USD to the claim, together with its deduction.
-func (l *Ledger) reprice(plan repricing) {
-	for _, part := range plan.parts {
-		sale, isOpen := l.sales.get(uint32(part.Withdrawal))
-		if !isOpen {
-			l.withdrawals.edit(int(part.Withdrawal)).FromClaim.Amount -= part.Amount
-			continue
-		}
+// reprice carries out a plan.
+func (l *Ledger) reprice(b *claimBook, plan repricing) {
+	for _, part := range plan.open {
+		sale, _ := l.sales.get(part.rowID())
 		sale.Amount -= part.Amount
 		l.sales.put(sale)
-		l.returnSold(plan.supplier, l.withdrawingAccount(JOULE), part.Amount, ref("withdrawal", part.Withdrawal))
+		l.returnSold(b, l.withdrawingAccount(JOULE), part.Amount, ref("withdrawal", part.Withdrawal))
 	}
-	l.returnSold(plan.supplier, treasuryJoule, plan.treasury, "repriced")
-	if plan.dollars == 0 {
-		return
-	}
-	rest := DollarClaim{Amount: plan.paidOut.Amount, Dollars: plan.paidOut.Dollars - plan.dollars}
-	for _, id := range plan.joulePayouts {
-		taken := &l.withdrawals.edit(int(id)).FromClaim
-		*taken = rest.part(taken.Amount)
-		rest = rest.minus(*taken)
-	}
+	l.returnSold(b, treasuryJoule, plan.treasury, "repriced")
 }
 
-// returnSold moves sold JOULE from an account back to a supplier's balance and claim. A negative amount sells more.
-func (l *Ledger) returnSold(id SupplierID, from AccountID, amount NJ, reference string) {
-	if amount == 0 {
+// returnSold moves sold JOULE from an account back to a supplier's balance. A negative amount sells more.
+func (l *Ledger) returnSold(b *claimBook, from AccountID, amount NJ, reference string) {
+	b.sold -= amount
+	balance := l.suppliers.get(int(b.supplier)).joule
+	l.moveSome(Transfer{Reason: ReasonSellReturn, Ref: reference}, from, balance, amount)
+	l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, balance, from, -amount)
+}
+
+// anyAmount is the limit of settleBook after a void or a cancelled sale.
+const anyAmount NJ = math.MaxInt64
+
+// settleBook moves the JOULE that is due, and saves the book. Sales return at most limit. b may be nil.
+func (l *Ledger) settleBook(b *claimBook, limit NJ) {
+	if b == nil {
 		return
 	}
-	s := l.suppliers.edit(int(id))
-	s.claim.Amount += amount
-	if amount > 0 {
-		l.moveSome(Transfer{Reason: ReasonSellReturn, Ref: reference}, from, s.joule, amount)
-	} else {
-		l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, s.joule, from, -amount)
+	l.reprice(b, l.planRepricing(b.supplier, min(limit, l.dueBack(b))))
+	l.saveBook(b)
+	l.treasuryGained()
+}
+
+// planFineRepricing returns the repricing that precedes a fine.
+func (l *Ledger) planFineRepricing(p *FinePlan, now Time) repricing {
+	b := l.bookOf(p.Supplier)
+	if b == nil {
+		return repricing{}
 	}
+	due := l.dueBack(b, l.valueFine(b, p, now).change(p.Amount))
+	return l.planRepricing(p.Supplier, min(due, p.Amount))
+}
+
+// deductFinalFine must follow the transfers out of escrow.
+func (l *Ledger) deductFinalFine(f *Fine) {
+	id := f.Plan.Supplier
+	b := l.bookOf(id)
+	if b == nil {
+		l.setClaim(id, l.DollarClaim(id).less(f.Plan.Taken(), l.reportedLease(f)))
+		return
+	}
+	b.apply(f.FromClaim.change(f.Plan.Taken()))
+	b.fromStake = NJ(addSat(int64(b.fromStake), int64(f.Plan.FromStake+f.Plan.FromUnbonding)))
+	l.settleBook(b, f.Plan.Taken())
+}
+
+// correctedBook returns the book of a lease's supplier once some of the lease's JOULE is taken back, or nil if no
+// book changes. Earnings that added no claim leave as a payout does.
+func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
+	b := l.bookOf(l.supplierOf(le.supplier))
+	if b == nil || taken <= 0 {
+		return nil
+	}
+	claimed := le.claimFor(taken)
+	unclaimed := taken - claimed.Amount
+	b.apply(l.joulePayout(b, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed))
+	b.apply(claimChange{periods: l.periodsOf(b, id), deductions: newDeductions(claimed, DollarClaim{})})
+	return b
+}
+
+// joulePayout returns the change for a payout that leaves the supplier so much JOULE. Its other JOULE goes first.
+// JOULE counts as other only if it does so however the open sales and the fines in escrow end.
+func (l *Ledger) joulePayout(b *claimBook, paid, left NJ) claimChange {
+	claimedIn := func(f *claimFold, left NJ) NJ {
+		replacesStake := max(0, b.fromStake-f.covered)
+		return min(paid, f.joule()+replacesStake, replacesStake-b.otherJoule(f, left))
+	}
+	claimed := max(claimedIn(l.withPending(b).fold(), left), claimedIn(b.with(nil).fold(), left+l.finedEarnings(b.supplier)))
+	return claimChange{periods: onlyPeriod(b.latest().number), payout: DollarClaim{Amount: max(0, claimed)}}
+}
+
+// otherJoule returns how much of a balance is outside a fold. It is negative if the stake has some of the fold's JOULE.
+func (b *claimBook) otherJoule(f *claimFold, balance NJ) NJ {
+	return balance + b.sold - f.sold - f.joule()
+}
+
+func (l *Ledger) finedEarnings(id SupplierID) (sum NJ) {
+	for _, f := range l.finesInEscrow(id) {
+		sum += f.Plan.FromEarnings
+	}
+	return sum
+}
+
+// ifHoldsAreTaken folds a book as if the held earnings were taken back, and the open withdrawals paid.
+// That limits payouts. It never sets their price, so a hold leaves no trace once it has ended.
+func (l *Ledger) ifHoldsAreTaken(b *claimBook, holds []EarningsHold) *claimFold {
+	account := l.suppliers.get(int(b.supplier)).joule
+	changes := []claimChange{l.joulePayout(b, NJ(l.requestedOf(account)), NJ(l.balance(account)))}
+	for _, h := range holds {
+		if h.Periods.end == 0 {
+			h.Periods = onlyPeriod(b.latest().number)
+		}
+		changes = append(changes, claimChange{periods: h.Periods, deductions: newDeductions(l.claimedPartOf(h), DollarClaim{})})
+	}
+	return l.withPending(b, changes...).fold()
+}
+
+// jouleToKeep returns the JOULE that it would cost a supplier if its held earnings were taken back.
+func (l *Ledger) jouleToKeep(now Time, id SupplierID) NJ {
+	holds := l.EarningsHolds(now, id)
+	held := earningsHolds(holds).amount()
+	b := l.bookOf(id)
+	if b == nil {
+		return held
+	}
+	more := l.ifHoldsAreTaken(b, holds).sold - b.sold
+	return max(0, held+min(more, math.MaxInt64-held))
+}
+
+// sellableDollars returns for how many USD a supplier's balance can be sold, whatever is held.
+func (l *Ledger) sellableDollars(id SupplierID) NUSD {
+	s := l.suppliers.get(int(id))
+	balance := NJ(l.balance(s.joule))
+	b := l.bookOf(id)
+	if b == nil {
+		return s.claim.part(balance).Dollars
+	}
+	f := l.withPending(b).fold()
+	return largest(min(s.claim.Dollars, f.claim().Dollars), func(dollars NUSD) bool { return f.soldWith(dollars)-b.sold <= balance })
+}
+
+// unheldDollars returns the largest sale after which the held earnings can still be taken back.
+func (l *Ledger) unheldDollars(now Time, b *claimBook) NUSD {
+	holds := l.EarningsHolds(now, b.supplier)
+	f := l.ifHoldsAreTaken(b, holds)
+	spare := l.beyondHolds(b.supplier, earningsHolds(holds).amount())
+	limit := min(f.claim().Dollars, l.DollarClaim(b.supplier).Dollars-l.heldDollars(now, b.supplier))
+	return largest(limit, func(dollars NUSD) bool { return f.soldWith(dollars)-b.sold <= spare })
+}
+
+// holdsOverdraw reports whether a supplier's payouts, open or paid, have USD of its held earnings.
+func (l *Ledger) holdsOverdraw(now Time, id SupplierID) bool {
+	b := l.bookOf(id)
+	if b == nil {
+		return false
+	}
+	f := l.ifHoldsAreTaken(b, l.EarningsHolds(now, id))
+	return f.claim().Dollars <= claimRounding && f.covered > l.ifHoldsAreTaken(b, nil).covered
 }

@@ -58,10 +58,13 @@ func (l *Ledger) PayableDollars(now Time, id SupplierID) NUSD {
 	if claim.Dollars == 0 || l.Suspended(id) {
 		return 0
 	}
-	if l.follows(RevisionClaims) {
-		return l.sellableClaim(now, id).upTo(l.Payable(now, id)).Dollars
+	if b := l.bookOf(id); b != nil {
+		return min(l.sellableDollars(id), l.unheldDollars(now, b))
 	}
-	afterFines := l.claimAfterFines(id)
+	afterFines := claim
+	for _, f := range l.finesInEscrow(id) {
+		afterFines = afterFines.less(f.Plan.Taken(), l.reportedLease(f))
+	}
 	sellable := claim.part(min(l.Payable(now, id), afterFines.Amount))
 	unheld := afterFines.Dollars - l.heldDollars(now, id)
 	return max(0, min(sellable.Dollars, unheld))
@@ -120,7 +123,7 @@ func (l *Ledger) recordDollars(c *Withdraw) Result {
 	if res.Code != CodeOK {
 		return res
 	}
-	sellable := l.saleValue(id, NJ(l.balance(l.suppliers.get(int(id)).joule)))
+	sellable := l.sellableDollars(id)
 	if NUSD(c.Amount) > sellable {
 		return refuse(CodeInsufficient, "the balance of supplier %q can be sold for %s, amount is %s", c.Name, money(int64(sellable), USD), money(c.Amount, USD))
 	}
@@ -131,7 +134,11 @@ func (l *Ledger) recordDollars(c *Withdraw) Result {
 // openSale carries out a request that was checked.
 func (l *Ledger) openSale(id SupplierID, c *RequestWithdrawal) Result {
 	dollars, claim := NUSD(c.Amount), l.DollarClaim(id)
-	sale := Sale{Withdrawal: l.WithdrawalCount() + 1, Amount: l.soldJoule(id, dollars)}
+	sale := Sale{Withdrawal: l.WithdrawalCount() + 1, Amount: claim.jouleOf(dollars)}
+	b := l.bookOf(id)
+	if b != nil {
+		sale.Amount = max(0, l.withPending(b).fold().soldWith(dollars)-b.sold)
+	}
 	l.sales.put(sale)
 	l.setClaim(id, DollarClaim{Amount: claim.Amount - sale.Amount, Dollars: claim.Dollars - dollars})
 
@@ -140,7 +147,13 @@ func (l *Ledger) openSale(id SupplierID, c *RequestWithdrawal) Result {
 	l.note(&EarningsSold{Sale: sale, Supplier: id, Dollars: dollars})
 	l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, l.suppliers.get(int(id)).joule, waiting, sale.Amount)
 	l.transfer(&Transfer{Debit: treasuryUSD, Credit: account, Amount: c.Amount, Reason: ReasonSell, Ref: reference})
-	return l.openWithdrawal(account, c)
+	res := l.openWithdrawal(account, c)
+	if b != nil {
+		l.withdrawals.edit(int(sale.Withdrawal)).Periods = onlyPeriod(b.latest().number)
+		b.sold += sale.Amount
+		l.saveBook(b)
+	}
+	return res
 }
 
 // endSale completes or undoes the sale of a withdrawal that has ended, if it has one.
@@ -151,17 +164,24 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	}
 	l.sales.remove(sale.rowID())
 	waiting, reference := l.withdrawingAccount(JOULE), ref("withdrawal", w.ID)
+	id := l.supplierOf(w.Account)
+	b := l.bookOf(id)
 	if w.State == WithdrawalConfirmed {
-		if l.follows(RevisionClaims) {
-			w.FromClaim = DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}
+		if b != nil {
+			b.apply(saleChange(w))
+			l.saveBook(b)
 		}
 		l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, waiting, treasuryJoule, sale.Amount)
 		l.treasuryGained()
 		return
 	}
-	id := l.supplierOf(w.Account)
 	l.transfer(&Transfer{Debit: w.Account, Credit: treasuryUSD, Amount: w.Amount, Reason: ReasonSellReturn, Ref: reference})
 	l.moveSome(Transfer{Reason: ReasonSellReturn, Ref: reference}, waiting, l.suppliers.get(int(id)).joule, sale.Amount)
+	if b != nil {
+		b.sold -= sale.Amount
+		l.settleBook(b, anyAmount)
+		return
+	}
 	claim := l.DollarClaim(id)
 	l.setClaim(id, DollarClaim{Amount: claim.Amount + sale.Amount, Dollars: claim.Dollars + NUSD(w.Amount)})
 }
@@ -169,7 +189,7 @@ func (l *Ledger) endSale(w *Withdrawal) {
 // blockedSale says why a supplier's open withdrawals in USD must wait, or returns "".
 func (l *Ledger) blockedSale(now Time, id SupplierID) string {
 	held := l.heldDollars(now, id)
-	if held <= l.DollarClaim(id).Dollars {
+	if held <= l.DollarClaim(id).Dollars && !l.holdsOverdraw(now, id) {
 		return ""
 	}
 	return fmt.Sprintf("earnings of %s of supplier %q are held, and this withdrawal has some of them: cancel it, and request less",

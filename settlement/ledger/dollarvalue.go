@@ -5,9 +5,13 @@ import (
 	"sort"
 )
 
-// This file decides how much of a claim each event takes (rule M20). A fine or a correction takes an
-// amount of USD that doesn't depend on the claim, and a payout leaves alone what they may still take.
-// So their order doesn't change a supplier's USD. dollarreprice.go corrects the payouts that came first.
+// This file says what fines and holds are worth. Those amounts don't depend on the claim (rule M20).
+
+func (c DollarClaim) isEmpty() bool { return c == DollarClaim{} }
+
+func areValid(claims ...DollarClaim) bool {
+	return !slices.ContainsFunc(claims, func(c DollarClaim) bool { return c.Amount < 0 || c.Dollars < 0 })
+}
 
 func (c DollarClaim) minus(taken DollarClaim) DollarClaim {
 	return DollarClaim{Amount: max(0, c.Amount-taken.Amount), Dollars: max(0, c.Dollars-taken.Dollars)}
@@ -17,7 +21,7 @@ func (c DollarClaim) plus(more DollarClaim) DollarClaim {
 	return DollarClaim{Amount: NJ(addSat(int64(c.Amount), int64(more.Amount))), Dollars: plus(c.Dollars, more.Dollars)}
 }
 
-// jouleOf returns the JOULE of so many of a claim's USD, rounded down.
+// jouleOf returns the JOULE of so many of a claim's USD, rounded up.
 func (c DollarClaim) jouleOf(dollars NUSD) NJ {
 	switch {
 	case dollars <= 0:
@@ -25,15 +29,19 @@ func (c DollarClaim) jouleOf(dollars NUSD) NJ {
 	case dollars >= c.Dollars:
 		return c.Amount
 	}
-	return scale(c.Amount, dollars, c.Dollars)
+	return scaleUp(c.Amount, dollars, c.Dollars)
 }
 
-// upTo is like part, but returns the whole of a claim that has no JOULE.
-func (c DollarClaim) upTo(amount NJ) DollarClaim {
-	if amount >= c.Amount {
-		return c
+func (c DollarClaim) times(part, whole int64) DollarClaim {
+	return DollarClaim{Amount: scale(c.Amount, part, whole), Dollars: scale(c.Dollars, part, whole)}
+}
+
+// rate returns the USD per JOULE, or 0 if the claim lacks either.
+func (c DollarClaim) rate() NUSD {
+	if c.Amount == 0 {
+		return 0
 	}
-	return c.part(amount)
+	return scale(c.Dollars, nano, c.Amount)
 }
 
 // penaltyDollars returns the value of a fine's JOULE: at its lease's exchange rate, or at the rate of the
@@ -51,77 +59,37 @@ func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 	return l.inUSD(int64(amount), JOULE) // that rate is forgotten
 }
 
-// claimedBy returns what a fine takes from a claim. It takes claimed JOULE first, or a supplier could pay it with JOULE
-// that it has bought cheaply. Its USD are those of its whole amount, less the part paid with JOULE outside the claim,
-// and less what repriced payouts give back.
-func (l *Ledger) claimedBy(p *FinePlan, claim DollarClaim, issued Time, repriced NUSD) DollarClaim {
-	paidOtherwise := max(0, p.Taken()-claim.Amount)
-	dollars := l.penaltyDollars(p.Amount-paidOtherwise, p.Lease, issued) - repriced
-	return DollarClaim{Amount: p.Taken() - paidOtherwise, Dollars: max(0, min(dollars, claim.Dollars))}
+// fineValue is what a fine's whole amount is worth to a claim. A fine takes claimed JOULE first, or a supplier could
+// pay it with JOULE that it has bought cheaply.
+type fineValue struct {
+	earnings DollarClaim // of a reported lease
+	penalty  DollarClaim
+	periods  periodSpan
 }
 
-// afterFine returns what a fine leaves of a claim.
-func (l *Ledger) afterFine(claim DollarClaim, f *Fine) DollarClaim {
-	if !l.follows(RevisionClaims) {
-		return claim.less(f.Plan.Taken(), l.reportedLease(f))
-	}
-	return claim.minus(f.FromClaim)
+// Fields implements Lister.
+func (v *fineValue) Fields(f *Fields) {
+	v.earnings.Fields(f)
+	v.penalty.Fields(f)
+	v.periods.Fields(f)
 }
 
-// claimAfterFines returns a supplier's claim as it will be if its fines in escrow become final.
-func (l *Ledger) claimAfterFines(id SupplierID) DollarClaim {
-	claim := l.DollarClaim(id)
-	for _, f := range l.finesInEscrow(id) {
-		claim = l.afterFine(claim, f)
+func (l *Ledger) valueFine(b *claimBook, p *FinePlan, issued Time) fineValue {
+	v := fineValue{periods: l.periodsOf(b, p.Lease)}
+	if p.Reason == FineWrongResults {
+		v.earnings.Amount = min(p.Amount, l.earningsOf(p.Lease))
+		v.earnings.Dollars = l.penaltyDollars(v.earnings.Amount, p.Lease, issued)
 	}
-	return claim
+	v.penalty.Amount = p.Amount - v.earnings.Amount
+	v.penalty.Dollars = l.penaltyDollars(v.penalty.Amount, 0, issued)
+	return v
 }
 
-// claimAfterCorrection returns the claim of a lease's supplier as it will be once some of the lease's JOULE is taken back.
-// That includes its repricing. Earnings that added no claim leave as a payout does.
-func (l *Ledger) claimAfterCorrection(le *LeaseRow, taken NJ, repriced *repricing) DollarClaim {
-	id := l.supplierOf(le.supplier)
-	claim := l.DollarClaim(id)
-	if !l.follows(RevisionClaims) || taken <= 0 {
-		return claim.less(taken, le)
-	}
-	claimed := le.claimFor(taken)
-	unclaimed := taken - claimed.Amount
-	claim = l.claimAfterPayout(id, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed)
-	claim.Amount += repriced.total
-	claim.Dollars += repriced.dollars
-	return claim.minus(claimed)
-}
-
-// claimAfterPayout returns a supplier's claim after a payout in JOULE that has left it so much JOULE.
-func (l *Ledger) claimAfterPayout(id SupplierID, paid, left NJ) DollarClaim {
-	claim := l.DollarClaim(id)
-	if !l.follows(RevisionClaims) {
-		return claim.part(max(left, claim.Amount-paid))
-	}
-	afterFines := l.claimAfterFines(id)
-	claimed := min(paid, afterFines.Amount-left)
-	free, ifCleared := l.unheldClaim(l.now, id)
-	first := free.part(min(claimed, free.Amount))
-	first.Dollars = max(first.Dollars, ifCleared.part(first.Amount).Dollars)
-	rest := afterFines.minus(first).part(claimed - first.Amount) // held earnings that the stake covers
-	return claim.minus(first).minus(rest)
-}
-
-// unheldClaim returns the part of a supplier's claim that is neither fined nor held, and what that part would be
-// if reports were rejected and fines voided. Either may happen, so payouts use the exchange rate of whichever
-// gives the supplier less.
-func (l *Ledger) unheldClaim(now Time, id SupplierID) (free, ifCleared DollarClaim) {
-	free = l.claimAfterFines(id)
-	ifCleared = l.DollarClaim(id)
-	for _, h := range l.EarningsHolds(now, id) {
-		held := l.claimedPartOf(h)
-		free = free.minus(held)
-		if h.Reason != HoldReport {
-			ifCleared = ifCleared.minus(held)
-		}
-	}
-	return free, ifCleared
+// change returns the change for a fine that has found so much JOULE.
+func (v fineValue) change(taken NJ) claimChange {
+	d := newDeductions(v.earnings.part(taken), v.penalty.part(taken-v.earnings.Amount))
+	d.uncollected = v.earnings.plus(v.penalty).minus(d.takenBack).minus(d.penalties).Dollars
+	return claimChange{periods: v.periods, deductions: d}
 }
 
 // claimedPartOf leaves out a hold's earnings from the time when payouts in USD were off.
@@ -133,46 +101,4 @@ func (l *Ledger) claimedPartOf(h EarningsHold) DollarClaim {
 		return DollarClaim{Amount: h.Amount, Dollars: h.Dollars}
 	}
 	return DollarClaim{Amount: scale(h.Amount, h.Dollars, ifAllClaimed), Dollars: h.Dollars}
-}
-
-// sellableClaim returns the part of a supplier's claim from which a sale takes its exchange rate.
-func (l *Ledger) sellableClaim(now Time, id SupplierID) DollarClaim {
-	if !l.follows(RevisionClaims) {
-		return l.DollarClaim(id)
-	}
-	free, ifCleared := l.unheldClaim(now, id)
-	free.Dollars = min(free.Dollars, ifCleared.upTo(free.Amount).Dollars)
-	return free
-}
-
-// soldJoule returns the JOULE that a sale takes. Only a payout that is recorded afterwards can exceed the sellable part.
-func (l *Ledger) soldJoule(id SupplierID, dollars NUSD) NJ {
-	first := l.sellableClaim(l.now, id)
-	if dollars <= first.Dollars {
-		return min(scaleUp(first.Amount, dollars, first.Dollars), l.mostJouleFor(id, dollars))
-	}
-	rest := l.DollarClaim(id).minus(first)
-	return first.Amount + scaleUp(rest.Amount, dollars-first.Dollars, rest.Dollars)
-}
-
-// mostJouleFor limits what a sale takes. A fine can leave a claim much JOULE and hardly any USD. At that average,
-// a sale of one cent would take it all. The limit is the JOULE at the supplier's lowest exchange rate, and a
-// tenth more, so that a small fine leaves no remainder.
-func (l *Ledger) mostJouleFor(id SupplierID, dollars NUSD) NJ {
-	lowest := l.suppliers.get(int(id)).history.LowestRate
-	if lowest == 0 {
-		return JouleSupplyMax
-	}
-	most := jouleFor(dollars, 0, lowest)
-	return NJ(addSat(most, most/10))
-}
-
-// saleValue is the inverse of soldJoule.
-func (l *Ledger) saleValue(id SupplierID, amount NJ) NUSD {
-	if !l.follows(RevisionClaims) {
-		return l.DollarClaim(id).part(amount).Dollars
-	}
-	first := l.sellableClaim(l.now, id)
-	rest := l.DollarClaim(id).minus(first)
-	return first.upTo(amount).Dollars + rest.upTo(amount-first.Amount).Dollars
 }

@@ -45,6 +45,8 @@ type EarningsHold struct {
 	// Not in Fields: snapshots have these from RevisionDollars on.
 	Unconverted NUSD // the part of Charged that the supplier hasn't been paid for yet
 	Dollars     NUSD // the part of the supplier's DollarClaim that is held
+
+	Periods periodSpan // in which that was earned, from RevisionClaims on
 }
 
 // Fields implements Lister.
@@ -96,6 +98,7 @@ func (s *earningsHolds) add(h EarningsHold) {
 	row.Amount = NJ(addSat(int64(row.Amount), int64(h.Amount)))
 	row.Unconverted = plus(row.Unconverted, h.Unconverted)
 	row.Dollars = plus(row.Dollars, h.Dollars)
+	row.Periods.include(h.Periods)
 }
 
 // span returns where a customer's holds are.
@@ -173,7 +176,7 @@ func (l *Ledger) Payable(now Time, id SupplierID) NJ {
 		return 0
 	}
 	balance := NJ(l.balance(l.suppliers.get(int(id)).joule))
-	return max(0, min(balance, l.beyondHolds(id, l.heldEarnings(now, id))))
+	return max(0, min(balance, l.beyondHolds(id, l.jouleToKeep(now, id))))
 }
 
 // checkPayable refuses a supplier's new withdrawal of more than is payable.
@@ -198,7 +201,7 @@ func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
 // reach earnings whose withdrawal was already requested.
 func (l *Ledger) blockedByHolds(now Time, id SupplierID) string {
 	held := l.heldEarnings(now, id)
-	lacking := -l.beyondHolds(id, held)
+	lacking := -l.beyondHolds(id, l.jouleToKeep(now, id))
 	if lacking <= 0 {
 		return ""
 	}

@@ -164,6 +164,7 @@ func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) {
 		h.Unconverted -= part.Charged
 		h.Amount = NJ(addSat(int64(h.Amount), int64(part.Amount)))
 		h.Dollars = plus(h.Dollars, part.Dollars)
+		h.Periods.include(part.Periods)
 	}
 }
 
@@ -242,7 +243,7 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking NUSD, since Time) {
 		})
 	}
 	l.holdUpTo(lacking, id, leases, func(h EarningsHold) EarningsHold {
-		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars}
+		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods}
 	})
 }
 
@@ -272,7 +273,7 @@ func (l *Ledger) holdUpTo(lacking NUSD, id CustomerID, leases []LeaseID, part fu
 // earnedBy returns the amounts of a hold on all of a lease's earnings.
 func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
 	le := l.leases.get(int(id))
-	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id)}
+	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id), Periods: le.Periods}
 	if l.follows(RevisionDollars) {
 		earned.Dollars = le.claimFor(earned.Amount).Dollars
 	}

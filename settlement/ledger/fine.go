@@ -363,13 +363,11 @@ func (l *Ledger) approveFine(c *ApproveFine) Result {
 
 // issue takes the fine into escrow.
 func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
-	repriced := l.planRepricing(l.now, l.fineDeduction(&plan, l.now)) // planSources has counted on the same
-	l.reprice(repriced)
-
 	f := l.fines.edit(int(id))
-	f.Repriced = repriced.parts
-	if l.follows(RevisionClaims) {
-		f.FromClaim = l.claimedBy(&plan, l.claimAfterFines(plan.Supplier), l.now, repriced.dollars)
+	book := l.bookOf(plan.Supplier)
+	if book != nil {
+		l.reprice(book, l.planFineRepricing(&plan, l.now)) // planSources has counted on the same
+		f.FromClaim = l.valueFine(book, &plan, l.now)
 	}
 	f.State, f.Plan, f.Issued, f.Ends, f.Approved = FineInEscrow, plan, l.now, plan.FinalAt, approved
 	l.linkFine(f)
@@ -400,9 +398,7 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 			l.moveSome(t, s.unbonding, escrow, n)
 		}
 	}
-	if repriced.treasury < 0 {
-		l.treasuryGained()
-	}
+	l.settleBook(book, 0)
 }
 
 // issued says whether the fine ever was one, and not a proposal alone.
@@ -467,12 +463,19 @@ func (l *Ledger) voidFine(c *VoidFine) Result {
 	l.cancelEnd(f)
 	f.State, f.By, f.ByWhy, f.Ends = FineVoided, c.Operator, c.Why, l.now
 	l.note(&FineChanged{ID: c.Fine, State: f.State, By: c.Operator, Why: c.Why, FinalAt: f.Ends})
+	l.returnFine(f)
+	l.settleBook(l.bookOf(f.Plan.Supplier), anyAmount)
+	return Result{ID: uint64(c.Fine)}
+}
+
+// returnFine gives back what a voided fine has in escrow.
+func (l *Ledger) returnFine(f *Fine) {
 	if f.Plan.Taken() == 0 {
-		return Result{ID: uint64(c.Fine)}
+		return
 	}
 	s := l.suppliers.get(int(f.Plan.Supplier))
 	escrow := l.escrowAccount()
-	t := Transfer{Reason: ReasonFineReturn, Lease: f.Plan.Lease, Ref: ref("fine", c.Fine)}
+	t := Transfer{Reason: ReasonFineReturn, Lease: f.Plan.Lease, Ref: ref("fine", f.ID)}
 	l.moveSome(t, escrow, s.joule, f.Plan.FromEarnings)
 	l.moveSome(t, escrow, s.stake, f.Plan.FromStake)
 	for _, part := range f.Parts {
@@ -483,8 +486,6 @@ func (l *Ledger) voidFine(c *VoidFine) Result {
 			l.moveSome(t, escrow, s.unbonding, part.Amount)
 		}
 	}
-	l.undoRepricing(f)
-	return Result{ID: uint64(c.Fine)}
 }
 
 // fineDue ends a fine or a proposal whose window is over (rule F4): the harmed
@@ -511,8 +512,7 @@ func (l *Ledger) fineDue(id FineID) {
 		return
 	}
 	l.forfeit(f)
-	l.repriceForFinalFine(f)
-	l.setClaim(f.Plan.Supplier, l.afterFine(l.DollarClaim(f.Plan.Supplier), f))
+	l.deductFinalFine(f)
 	if f.Plan.Taken() > 0 {
 		l.treasuryGained()
 	}

@@ -194,7 +194,7 @@ func (l *Ledger) planSources(p *FinePlan, now Time) {
 		left -= n
 		return n
 	}
-	repriced := l.planRepricing(now, l.fineDeduction(p, now))
+	repriced := l.planFineRepricing(p, now)
 	p.FromEarnings = take(NJ(l.balance(s.joule)) + repriced.total)
 	p.FromStake = take(l.bonded(s))
 	p.FromUnbonding = take(l.balanceOr0(s.unbonding))

@@ -381,7 +381,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 	captured := []string{"now", "revision", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras", "controls", "people", "orders", "web", "invoices", "invitations", "addresses", "claimed", "started", "gpuOffers", "receivers",
-		"dollarPayouts", "sales", "deadlines", "hasCaps", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "locations", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
+		"dollarPayouts", "sales", "claimBooks", "deadlines", "hasCaps", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "locations", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name
@@ -395,8 +395,8 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 // look at them, and fill cache lines as they were laid out to.
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
-		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 96, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
-		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 5*64 + 16, reflect.TypeFor[leaseTerms](): 64,
+		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 120, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
+		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 5*64 + 24, reflect.TypeFor[leaseTerms](): 64,
 		reflect.TypeFor[keyRow](): 64,
 	} {
 		if typ.Size() != size {

@@ -51,6 +51,7 @@ type LeaseRow struct {
 	Standby        Totals // ClaimedStandby within its bounds
 
 	Unclaimed DollarClaim // the earnings that added nothing to the supplier's claim, from RevisionClaims on
+	Periods   periodSpan  // in which the other earnings were added
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

@@ -267,10 +267,10 @@ func (f *Fine) holdsEarnings(now Time) bool {
 func (l *Ledger) reportHold(now Time, f *Fine) EarningsHold {
 	hold := l.earnedBy(f.Case.Lease)
 	hold.Customer, hold.Supplier, hold.Reason, hold.Until = f.Plan.Customer, f.Plan.Supplier, HoldReport, f.Ends
-	hold.Amount = NJ(addSat(int64(hold.Amount), l.leastPenalty()))
 	if l.follows(RevisionClaims) {
-		hold.Dollars = l.penaltyDollars(hold.Amount, f.Case.Lease, now)
+		hold.Dollars = plus(l.penaltyDollars(hold.Amount, f.Case.Lease, now), l.penaltyDollars(NJ(l.leastPenalty()), 0, now))
 	}
+	hold.Amount = NJ(addSat(int64(hold.Amount), l.leastPenalty()))
 	return hold
 }
 

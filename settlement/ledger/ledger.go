@@ -20,6 +20,7 @@ type Ledger struct {
 	dollarPayouts  bool // new earnings add to their supplier's claim
 	claimedDollars NUSD // of all suppliers
 	sales          sparse[Sale]
+	claimBooks     sparse[claimBook]
 
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason
@@ -160,7 +161,7 @@ type supplier struct {
 	usd       AccountID // 0: not opened yet
 	suspended bool
 
-	history ClaimHistory
+	recent periodEarnings
 }
 
 type host struct {

@@ -167,12 +167,21 @@ func scale[V, P ~int64](v V, part, whole P) V {
 	return V(u128{}.addMul(uint64(v), uint64(part)).divSat(uint64(whole)))
 }
 
-// scaleSigned is scale for a v that may be negative. It rounds towards zero.
-func scaleSigned[V, P ~int64](v V, part, whole P) V {
-	if v < 0 {
-		return -scale(-v, part, whole)
+// largest returns the largest number up to limit that fits, or 0. All numbers below one that fits must fit too.
+func largest[N ~int64](limit N, fits func(N) bool) N {
+	if limit <= 0 || fits(limit) {
+		return max(0, limit)
 	}
-	return scale(v, part, whole)
+	var low N
+	for limit-low > 1 {
+		middle := low + (limit-low)/2
+		if fits(middle) {
+			low = middle
+		} else {
+			limit = middle
+		}
+	}
+	return low
 }
 
 // scaleUp is scale, rounded up.

@@ -82,6 +82,28 @@ func (s *seller) wantInTheEnd(nusd, nj int64) {
 	}
 }
 
+// takeBackRest corrects what takeBack has left of a lease.
+func (s *seller) takeBackRest(i int, percent int64) {
+	if percent < 100 {
+		s.must(s.correction(s.leases[i], s.earned[i]-s.earned[i]*percent/100))
+	}
+}
+
+// sellAndTakeBackHeld checks that the supplier gets its USD during a hold, and that the held leases can then be corrected.
+func (s *seller) sellAndTakeBackHeld(nusd int64, correctedPercents map[int]int64) {
+	s.t.Helper()
+	s.wait(60)
+	s.sell(1000 * usd)
+	if max(s.paid-nusd, nusd-s.paid) > 100 {
+		s.t.Fatalf("the supplier got %d nUSD during the hold, want %d", s.paid, nusd)
+	}
+	for i := range s.leases {
+		if percent, isHeld := correctedPercents[i]; isHeld {
+			s.takeBackRest(i, percent)
+		}
+	}
+}
+
 // interleave runs the events of several stories in a random order. The events of one story keep their order.
 func interleave(t *rapid.T, stories [][]func()) {
 	var turns []int
@@ -108,21 +130,23 @@ func TestM20_SalesHoldsCorrectionsAndFinesCommute(t *testing.T) {
 		sellAll := func() { s.sell(1000 * usd) }
 		report := []func(){func() { s.report(s.leases[2]) }, sellAll}
 		stories := [][]func(){{func() { s.sell(10 * usd) }}, {func() { s.takeBack(3, percents[0]) }}, {func() { s.takeBack(4, percents[1]) }}}
-		wantUSD, wantNJ := int64(3*49*usd), int64(0)
+		wantUSD := int64(3 * 49 * usd)
 		if upheld {
 			report = append(report, func() { s.uphold(2) }, sellAll, func() { s.wait(8) }, sellAll)
-			wantUSD -= 49*usd + int64(usd*rates[2]/rates[4]) // the penalty is 1 USD's worth of JOULE at the last rate
+			wantUSD -= 49*usd + int64(ledger.ReportFineMin)
 		}
 		if chargedBack {
 			stories = append(stories, []func(){func() { s.must(reversal("dispute", 100)) }})
-			wantNJ = (s.earned[3]*(100-percents[0]) + s.earned[4]*(100-percents[1])) / 100
 		} else {
 			wantUSD += 49 * usd * (200 - percents[0] - percents[1]) / 100
 		}
 		stories = append(stories, report)
 
 		interleave(t, stories)
-		s.wantInTheEnd(wantUSD, wantNJ)
+		if chargedBack {
+			s.sellAndTakeBackHeld(wantUSD, map[int]int64{3: percents[0], 4: percents[1]})
+		}
+		s.wantInTheEnd(wantUSD, 0)
 	})
 }
 
@@ -180,7 +204,8 @@ func TestM20_APayoutInJouleDoesNotTakeAllDollarsThatHaveNoJoule(t *testing.T) {
 	s.sell(30 * usd)
 	s.must(reversal("dispute", 100))
 	s.must(&ledger.Withdraw{Party: ledger.PartySupplier, Name: "west-dc", Currency: ledger.JOULE, Amount: 60 * joule, Ref: "chain"})
-	s.wantCents(1800) // 60 JOULE are 1 USD of the claim
+	s.wantClaim(ledger.DollarClaim{Amount: 6960 * joule, Dollars: 116 * usd}, 0) // 60 JOULE are 1 USD of the claim
+	s.wantCents(1600)                                                            // and 3 USD of the wire's earnings
 }
 
 func TestM20_ACorrectionOfAnEarlierLeaseReleasesNoHold(t *testing.T) {

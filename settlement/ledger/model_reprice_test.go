@@ -40,11 +40,8 @@ func (s *seller) fine(amount int64) ledger.FineID {
 	return id
 }
 
-// request opens a sale. While a fine is in escrow, some USD may have to wait until it is final.
+// request opens a sale.
 func (s *seller) request(amount int64) ledger.WithdrawalID {
-	if int64(s.l.PayableDollars(s.now, 1)) < amount {
-		s.wait(2)
-	}
 	return ledger.WithdrawalID(s.must(dollarRequest(amount)).ID)
 }
 
@@ -93,7 +90,12 @@ func TestM20_SalesCommuteWithWhatTakesUnheldEarnings(t *testing.T) {
 			events[i]()
 			s.l = throughSnapshot(t, s.l)
 		}
-		s.wantInTheEnd(owed, s.earned[3]*(100-percents[3])/100)
+		unclaimed := s.earned[3] * (100 - percents[3]) / 100
+		if chargedBack {
+			s.sellAndTakeBackHeld(owed, map[int]int64{3: percents[3]})
+			unclaimed = 0
+		}
+		s.wantInTheEnd(owed, unclaimed)
 		s.wantStake(5000)
 	})
 }
@@ -167,14 +169,16 @@ func TestM20_WhatIsUnsoldDoesNotDependOnTheOrder(t *testing.T) {
 			{func() { s.must(&ledger.ConfirmWithdrawal{Withdrawal: s.request(third), Ref: "fast"}) }},
 			{func() { s.takeBack(0, percents[0]) }},
 			{func() { s.takeBack(1, percents[1]) }},
-			{func() { s.fine(s.earned[2] * percents[2] / 100); s.wait(2) }},
+			{func() { s.fine(s.earned[2] * percents[2] / 100) }, func() { s.wait(2) }},
 			{func() { s.takeBack(4, percents[4]) }},
 		})
 
+		kept.Amount += ledger.NJ(s.earned[4] - s.earned[4]*percents[4]/100)
+		kept.Dollars += ledger.NUSD(49 * usd * (100 - percents[4]) / 100)
 		unsold := kept.Dollars - ledger.NUSD(2*third)
 		s.wantClaim(ledger.DollarClaim{
-			Amount:  ledger.NJ(float64(kept.Amount)*float64(unsold)/float64(kept.Dollars)) + ledger.NJ(s.earned[4]-s.earned[4]*percents[4]/100),
-			Dollars: unsold + ledger.NUSD(49*usd*(100-percents[4])/100),
+			Amount:  ledger.NJ(float64(kept.Amount) * float64(unsold) / float64(kept.Dollars)),
+			Dollars: unsold,
 		}, 0)
 	})
 }
@@ -199,7 +203,7 @@ func TestM20_PayoutsInJouleCommuteToo(t *testing.T) {
 			{payOut, payOut},
 			{func() { s.takeBack(0, percents[0]) }},
 			{func() { s.takeBack(1, percents[1]) }},
-			{func() { s.fine(s.earned[2] * percents[2] / 100); s.wait(2) }},
+			{func() { s.fine(s.earned[2] * percents[2] / 100) }, func() { s.wait(2) }},
 		})
 		left := 100 - shares[0] - 2*shares[1]
 		s.wantClaim(ledger.DollarClaim{Amount: ledger.NJ(nj / 100 * left), Dollars: ledger.NUSD(nusd / 100 * left)}, 0)
@@ -262,13 +266,13 @@ func TestM20_LaterEarningsAreNotRepriced(t *testing.T) {
 	}
 }
 
-func TestM20_EarningsThatACardHoldsWereNeverSold(t *testing.T) {
+func TestM20_ACardsHoldLeavesNoTraceInASalesPrice(t *testing.T) {
 	s := newSeller(t, ledger.RevisionLast, lowRate, 50_000_000, 50_000_000)
 	s.earn(lowRate, 60)
 	s.sell(2450 * cent)
 	s.wait(31) // only the last lease is still held
 	s.takeBack(3, 100)
-	s.wantClaim(ledger.DollarClaim{Amount: (1960 + 2*980) * joule, Dollars: (2450 + 2*4900) * cent}, 0)
+	s.wantClaim(ledger.DollarClaim{Amount: (3920 + 2*980) * joule * 5 / 6, Dollars: (2450 + 2*4900) * cent}, 0)
 }
 
 func TestM20_ACorrectionAndTheEndOfAHoldCommute(t *testing.T) {

@@ -109,7 +109,10 @@ func (l *Ledger) finedDollars(f *Fine) NUSD {
 	if claim.Amount == 0 && !l.follows(RevisionClaims) || f.State != FineInEscrow && f.State != FineAppealed {
 		return 0
 	}
-	return claim.Dollars - l.afterFine(claim, f).Dollars
+	if b := l.bookOf(f.Plan.Supplier); b != nil { // its fines in escrow count together, since each can hide what another takes
+		return claim.minus(l.withPending(b).fold().claim()).Dollars
+	}
+	return claim.Dollars - claim.less(f.Plan.Taken(), l.reportedLease(f)).Dollars
 }
 
 // refusedValue returns what the refusal of an order releases: it rejects the report that the order has upheld.

@@ -111,6 +111,9 @@ func FromState(st *State) (*Ledger, error) {
 	if err := l.sales.restore("sale", st.Sales, l.withdrawals.last(), l.checkSale); err != nil {
 		return nil, err
 	}
+	if err := l.claimBooks.restore("claim of supplier", st.ClaimBooks, l.suppliers.len(), checkClaimBook); err != nil {
+		return nil, err
+	}
 	if err := l.deadlines.restore("deadline", st.Deadlines, l.leases.last(), l.checkDeadline); err != nil {
 		return nil, err
 	}
@@ -218,12 +221,12 @@ func (l *Ledger) restoreSupplier(_ int, s *SupplierState) error {
 	if s.Earned < 0 || s.Earned > 0 && l.earnedStake.SharePPM == 0 {
 		return fmt.Errorf("earned %d", s.Earned)
 	}
-	if s.Claim.Amount < 0 || s.Claim.Dollars < 0 || s.History.LowestRate < 0 || s.History.HighestRate < 0 || s.Claim.Dollars > math.MaxInt64-l.claimedDollars {
+	if s.Claim.Amount < 0 || s.Claim.Dollars < 0 || !s.Recent.isValid() || s.Claim.Dollars > math.MaxInt64-l.claimedDollars {
 		return fmt.Errorf("claim %+v", s.Claim)
 	}
 	l.claimedDollars += s.Claim.Dollars
 	addSupplier(l, supplier{joule: s.Joule, stake: s.Stake, unbonding: s.Unbonding, earned: s.Earned, claim: s.Claim, usd: s.USD, suspended: s.Suspended,
-		history: s.History}, s.Name)
+		recent: s.Recent}, s.Name)
 	return nil
 }
 

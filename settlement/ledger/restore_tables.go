@@ -107,8 +107,7 @@ func (l *Ledger) restoreTables(st *State) error {
 func (l *Ledger) restoreWithdrawal(id WithdrawalID, w *Withdrawal) error {
 	payer, ok := l.Account(w.Account)
 	if !ok || w.ID != id || payer.Currency != w.Currency || l.withdrawing[w.Currency-1] == 0 ||
-		w.Amount <= 0 || w.State < WithdrawalOpen || w.State > WithdrawalFailed ||
-		w.FromClaim.Amount < 0 || w.FromClaim.Dollars < 0 {
+		w.Amount <= 0 || w.State < WithdrawalOpen || w.State > WithdrawalFailed {
 		return fmt.Errorf("restore withdrawal %d: %+v", id, *w)
 	}
 	_, row := l.withdrawals.add()
@@ -152,11 +151,7 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 		u, known := l.Unbonding(part.Unbonding)
 		ok = ok && known && u.Supplier == p.Supplier && part.Amount > 0
 	}
-	for _, part := range f.Repriced {
-		w, known := l.Withdrawal(part.Withdrawal)
-		ok = ok && known && l.supplierOf(w.Account) == p.Supplier && part.Amount >= -JouleSupplyMax
-	}
-	ok = ok && f.FromClaim.Amount >= 0 && f.FromClaim.Dollars >= 0
+	ok = ok && areValid(f.FromClaim.earnings, f.FromClaim.penalty)
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,
 		f.Case.Lease != 0 && !l.everHad(f.Case.Lease), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,

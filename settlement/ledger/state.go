@@ -94,6 +94,7 @@ type State struct {
 	DollarPayouts bool
 	Sales         []Sale
 	Deadlines     []LeaseDeadline
+	ClaimBooks    []claimBook
 
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
@@ -155,7 +156,7 @@ type SupplierState struct {
 	USD       AccountID
 	Suspended bool
 
-	History ClaimHistory
+	Recent periodEarnings
 }
 
 func (s *SupplierState) Fields(f *Fields) {
@@ -314,6 +315,7 @@ func (l *Ledger) State() *State {
 	l.stateOfRevision(st)
 	st.DollarPayouts = l.dollarPayouts
 	st.Sales = append(st.Sales, l.sales...)
+	st.ClaimBooks = append(st.ClaimBooks, l.claimBooks...)
 	st.Deadlines = append(st.Deadlines, l.deadlines...)
 	st.EarningsHolds = append(st.EarningsHolds, l.earningsHolds...)
 	st.Restrictions = append(st.Restrictions, l.restrictions...)
@@ -327,7 +329,7 @@ func (l *Ledger) State() *State {
 	})
 	st.Suppliers = tableOf(&l.suppliers, func(_ int, s *supplier, out *SupplierState) {
 		*out = SupplierState{Name: l.texts.text(s.texts, 0), Joule: s.joule, Stake: s.stake, Unbonding: s.unbonding, Earned: s.earned,
-			Claim: s.claim, USD: s.usd, Suspended: s.suspended, History: s.history}
+			Claim: s.claim, USD: s.usd, Suspended: s.suspended, Recent: s.recent}
 	})
 	st.Hosts = tableOf(&l.hosts, func(_ int, h *host, out *HostState) {
 		*out = HostState{Name: l.texts.text(h.texts, 0), Supplier: h.supplier, Class: h.class, PublicKey: h.publicKey, Offer: h.offer, HasOffer: h.hasOffer, Retired: h.retired}

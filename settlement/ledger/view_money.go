@@ -33,7 +33,7 @@ type Withdrawal struct {
 	Ended     Time   // 0 while requested
 	Text      string // the outside reference, or why it failed
 
-	FromClaim DollarClaim // what it took from a supplier's claim, once it is paid. Not in Fields: snapshots have it from RevisionClaims on
+	Periods periodSpan // of a sale. Not in Fields: snapshots have it from RevisionClaims on
 }
 
 func (w *Withdrawal) Fields(f *Fields) {
@@ -164,9 +164,7 @@ type Fine struct {
 	Parts    []UnbondingPart // of Plan.FromUnbonding
 	Report   Report          // not in Fields: snapshots have it only once a lease was reported
 
-	// Not in Fields: snapshots have these from RevisionClaims on.
-	FromClaim DollarClaim // what it takes from the supplier's claim when it becomes final
-	Repriced  []Sale      // the JOULE that sales gave back when it was issued; negative if they took more
+	FromClaim fineValue // not in Fields: snapshots have it from RevisionClaims on
 }
 
 func (i *Fine) Fields(f *Fields) {

@@ -311,12 +311,8 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	}
 	l.transfer(&t)
 	l.endSale(w)
-	if state != WithdrawalConfirmed {
-		return Result{ID: uint64(id)}
-	}
-	taken := l.trimClaim(w.Account, w.Amount)
-	if w.Currency == JOULE && l.follows(RevisionClaims) {
-		w.FromClaim = taken
+	if state == WithdrawalConfirmed {
+		l.trimClaim(w.Account, w.Amount)
 	}
 	return Result{ID: uint64(id)}
 }

@@ -202,9 +202,7 @@ func TestForms(t *testing.T) {
 		}
 		if strings.Contains(name, "repriced") {
 			st.LaterRevision = ledger.RevisionClaims
-			ledgertest.Fill(&st.Withdrawals[0].FromClaim)
-			ledgertest.Fill(&st.Fines[0].Repriced)
-			ledgertest.Fill(&st.Fines[0].FromClaim)
+			st.ClaimBooks = slices.Grow(st.ClaimBooks, 1)[:1] // the audit's kept snapshot pins the unexported fields
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

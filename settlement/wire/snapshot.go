@@ -47,7 +47,7 @@ const (
 	snapshotChecked  = 17 // adds leases' caps, and customers' reports of leases
 	snapshotLocated  = 18 // adds hosts' locations
 	snapshotDollars  = 19 // adds the number of the revision, claims and sales for USD, suspended suppliers, standbys' caps and leases' deadlines
-	snapshotClaims   = 20 // adds leases' unclaimed earnings, and what the repricing of sales needs
+	snapshotClaims   = 20 // adds leases' unclaimed earnings, and the periods of suppliers' claims
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that

@@ -109,7 +109,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 				f.Bool("suspended", &s.Suspended)
 			}
 			if version >= snapshotClaims {
-				s.History.Fields(f)
+				s.Recent.Fields(f)
 			}
 		}
 	}
@@ -124,6 +124,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			f.Raw("input", s.Input[:])
 			if version >= snapshotClaims {
 				s.Row.Unclaimed.Fields(f)
+				s.Row.Periods.Fields(f)
 			}
 		}
 		device = func(d *ledger.Device, f *ledger.Fields) {
@@ -138,7 +139,6 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			v.Report.Fields(f)
 			if version >= snapshotClaims {
 				v.FromClaim.Fields(f)
-				ledger.List(f, "repriced", &v.Repriced)
 			}
 		}
 		extraLease = func(x *ledger.ExtraLease, f *ledger.Fields) {
@@ -154,12 +154,15 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		if version >= snapshotDollars {
 			ledger.Num(f, "unconverted", &h.Unconverted)
 			ledger.Num(f, "dollars", &h.Dollars)
+			if version >= snapshotClaims {
+				h.Periods.Fields(f)
+			}
 		}
 	}
 	withdrawal := func(w *ledger.Withdrawal, f *ledger.Fields) {
 		w.Fields(f)
 		if version >= snapshotClaims {
-			w.FromClaim.Fields(f)
+			w.Periods.Fields(f)
 		}
 	}
 	balance := func(b *int64, f *ledger.Fields) { ledger.Num(f, "balance", b) }
@@ -235,6 +238,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 	if version >= snapshotDollars {
 		c.pools = append(c.pools, list("sales", &st.Sales, (*ledger.Sale).Fields))
 		c.pools = append(c.pools, list("deadlines", &st.Deadlines, (*ledger.LeaseDeadline).Fields))
+	}
+	if version >= snapshotClaims {
+		c.pools = append(c.pools, list("claim_books", &st.ClaimBooks, ownFields))
 	}
 	return c
 }
@@ -396,3 +402,6 @@ func readTable[T any](s *snapshotReader, name string, n uint64, row *T, fields f
 		}
 	}
 }
+
+// ownFields lists the fields of a row whose type the ledger doesn't export.
+func ownFields[P ledger.Lister](row P, f *ledger.Fields) { row.Fields(f) }

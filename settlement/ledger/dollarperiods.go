@@ -1,0 +1,242 @@
+package ledger
+
+import (
+	"math"
+	"slices"
+)
+
+// claimPeriodsMax is how many periods of a supplier can still be repriced (rule M17).
+const claimPeriodsMax = 128
+
+// periodEarnings is the part of a period that usage records change. The supplier's row has the earnings
+// that its claimBook doesn't have yet.
+type periodEarnings struct {
+	rateRange
+	earned      DollarClaim
+	number      uint32
+	newestLease LeaseID // that has earned in this period or before
+}
+
+// Fields implements Lister.
+func (e *periodEarnings) Fields(f *Fields) {
+	Num(f, "lowest_rate", &e.lowest)
+	Num(f, "highest_rate", &e.highest)
+	e.earned.Fields(f)
+	Num(f, "period", &e.number)
+	Num(f, "newest_lease", &e.newestLease)
+}
+
+func (e *periodEarnings) isValid() bool { return min(e.lowest, e.highest) >= 0 && areValid(e.earned) }
+
+// claimPeriod is some earnings, what was deducted from them, and the payouts that came before the next earnings.
+type claimPeriod struct {
+	periodEarnings
+	deductions
+	payouts DollarClaim // as they were paid: JOULE, and the USD of sales
+	cover   DollarClaim // the deductions that the supplier has paid with JOULE outside its claim
+}
+
+// Fields implements Lister.
+func (p *claimPeriod) Fields(f *Fields) {
+	p.periodEarnings.Fields(f)
+	p.takenBack.Fields(f)
+	p.penalties.Fields(f)
+	Num(f, "uncollected", &p.uncollected)
+	Num(f, "cheapest", &p.cheapest)
+	p.payouts.Fields(f)
+	p.cover.Fields(f)
+}
+
+// periodSpan has the periods from first up to, but not including, end. It is empty if they aren't known.
+type periodSpan struct{ first, end uint32 }
+
+func onlyPeriod(number uint32) periodSpan { return periodSpan{number, number + 1} }
+
+// Fields implements Lister.
+func (s *periodSpan) Fields(f *Fields) {
+	Num(f, "first_period", &s.first)
+	Num(f, "end_period", &s.end)
+}
+
+func (s *periodSpan) include(other periodSpan) {
+	if s.end == 0 {
+		*s = other
+	} else if other.end != 0 {
+		*s = periodSpan{min(s.first, other.first), max(s.end, other.end)}
+	}
+}
+
+// claimChange is what one event adds to some periods.
+type claimChange struct {
+	deductions
+	periods periodSpan
+	payout  DollarClaim
+}
+
+// claimBook has a supplier's periods, with the events that are final. Open sales and fines in escrow
+// are added for each fold, so nothing has to be undone if they are cancelled.
+type claimBook struct {
+	supplier SupplierID
+	periods  []claimPeriod
+	sold     NJ // what these periods' sales have in fact taken, open sales included
+	released NJ // claimPool.released before the first period
+
+	// fromStake is what the stake has paid of final fines. If a void or a cancelled sale lets the claim bear
+	// those fines, that much of the balance replaces the stake, and a payout doesn't take it first.
+	fromStake NJ
+}
+
+func (b claimBook) rowID() uint32 { return uint32(b.supplier) }
+
+// Fields implements Lister.
+func (b *claimBook) Fields(f *Fields) {
+	Num(f, "supplier", &b.supplier)
+	List(f, "periods", &b.periods)
+	Num(f, "sold", &b.sold)
+	Num(f, "released", &b.released)
+	Num(f, "from_stake", &b.fromStake)
+}
+
+func checkClaimBook(ck *check, b claimBook) {
+	ck.within("periods", uint64(len(b.periods)), 1, claimPeriodsMax)
+	ck.within("released", uint64(b.released), 0, math.MaxInt64)
+	ck.within("from_stake", uint64(b.fromStake), 0, math.MaxInt64)
+	for _, p := range b.periods {
+		if !p.isValid() || !areValid(p.takenBack, p.penalties, p.payouts, p.cover) || min(p.uncollected, p.cheapest) < 0 {
+			ck.failf("period %d has a negative amount", p.number)
+		}
+	}
+}
+
+// bookOf returns a copy of a supplier's book with its latest earnings. It returns nil before RevisionClaims,
+// and if the supplier has never had a claim.
+func (l *Ledger) bookOf(id SupplierID) *claimBook {
+	stored, ok := l.claimBooks.get(uint32(id))
+	recent := l.suppliers.get(int(id)).recent
+	if !ok && recent.earned.isEmpty() {
+		return nil
+	}
+	b := stored.with(nil)
+	b.supplier = id
+	switch {
+	case recent.earned.isEmpty():
+	case ok && b.latest().number == recent.number:
+		recent.earned = recent.earned.plus(b.latest().earned)
+		b.latest().periodEarnings = recent
+	default:
+		b.periods = append(b.periods, claimPeriod{periodEarnings: recent})
+	}
+	if len(b.periods) > claimPeriodsMax {
+		b.dropOldest()
+	}
+	return b
+}
+
+func (b *claimBook) latest() *claimPeriod { return &b.periods[len(b.periods)-1] }
+
+// dropOldest fixes the prices of the oldest period, and adds what it leaves to the next period.
+func (b *claimBook) dropOldest() {
+	f := claimFold{next: claimPool{released: b.released}}
+	unusedCover := b.periods[0].cover.minus(f.add(&b.periods[0], false)) // of a fine in escrow, which moves on too
+	b.periods = b.periods[1:]
+	b.sold -= f.sold
+	b.fromStake = max(0, b.fromStake-f.covered)
+	b.released = f.next.released
+	oldest := &b.periods[0]
+	oldest.earned = oldest.earned.plus(f.next.earned)
+	oldest.takenBack = oldest.takenBack.plus(f.next.deducted)
+	oldest.payouts = oldest.payouts.plus(f.next.payouts)
+	oldest.cover = oldest.cover.plus(unusedCover)
+}
+
+// periodsOf returns the periods in which a lease has earned. Of a forgotten lease, only its number tells.
+// Without a lease, it returns the latest period.
+func (l *Ledger) periodsOf(b *claimBook, id LeaseID) periodSpan {
+	if le, ok := l.leaseRow(id); ok && le.Periods.end != 0 {
+		return le.Periods
+	}
+	for i := range b.periods {
+		if id != 0 && b.periods[i].newestLease >= id {
+			return onlyPeriod(b.periods[i].number)
+		}
+	}
+	return onlyPeriod(b.latest().number)
+}
+
+// apply adds a change to its periods, which share its deductions in proportion to their earnings.
+// The oldest period stands in for those that were dropped.
+func (b *claimBook) apply(c claimChange) {
+	periods := b.periods
+	for len(periods) > 1 && periods[0].number < c.periods.first {
+		periods = periods[1:]
+	}
+	for len(periods) > 1 && periods[len(periods)-1].number >= c.periods.end {
+		periods = periods[:len(periods)-1]
+	}
+	var earned DollarClaim
+	for i := range periods {
+		earned = earned.plus(periods[i].earned)
+	}
+	for i := range len(periods) - 1 {
+		p := &periods[i]
+		part := DollarClaim{
+			Amount:  scale(c.takenBack.Amount, p.earned.Amount, max(1, earned.Amount)),
+			Dollars: scale(c.takenBack.Dollars, p.earned.Dollars, max(1, earned.Dollars)),
+		}
+		p.add(deductions{takenBack: part, cheapest: c.cheapest})
+		c.takenBack = c.takenBack.minus(part)
+		earned = earned.minus(p.earned)
+	}
+	last := &periods[len(periods)-1]
+	last.add(c.deductions)
+	last.payouts = last.payouts.plus(c.payout)
+}
+
+// with returns a copy of the book that has some more changes.
+func (b claimBook) with(changes []claimChange) *claimBook {
+	b.periods = slices.Clone(b.periods)
+	for _, c := range changes {
+		b.apply(c)
+	}
+	return &b
+}
+
+// fold computes the claim, and lowers or raises each period's cover to what it needs.
+func (b *claimBook) fold() *claimFold {
+	f := &claimFold{next: claimPool{released: b.released}}
+	for i := range b.periods {
+		b.periods[i].cover = f.add(&b.periods[i], i == len(b.periods)-1)
+	}
+	return f
+}
+
+// adoptClaims starts the books at RevisionClaims. Period 0 has a supplier's open sales, so that they keep their
+// price, and period 1 its claim. Those earnings may have had any exchange rate.
+func (l *Ledger) adoptClaims() {
+	var remembered rateRange
+	for _, rate := range l.rates {
+		if !rate.Doubtful {
+			remembered.include(rate.NUSDPerJoule)
+		}
+	}
+	for id := SupplierID(1); id <= l.SupplierCount(); id++ {
+		s := l.suppliers.edit(int(id))
+		selling := periodEarnings{rateRange: remembered}
+		for _, w := range l.openWithdrawalsOf(s.usd) {
+			sale, _ := l.sales.get(uint32(w.ID))
+			selling.earned = selling.earned.plus(DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)})
+		}
+		if s.claim.isEmpty() && selling.earned.isEmpty() {
+			continue
+		}
+		selling.include(selling.earned.rate())
+		selling.include(s.claim.rate())
+		s.recent = periodEarnings{rateRange: selling.rateRange, earned: s.claim, number: 1, newestLease: l.LeaseCount()}
+		l.claimBooks.put(claimBook{supplier: id, periods: []claimPeriod{{periodEarnings: selling}}, sold: selling.earned.Amount})
+		b := l.bookOf(id)
+		for _, f := range l.finesInEscrow(id) {
+			l.fines.edit(int(f.ID)).FromClaim = l.valueFine(b, &f.Plan, f.Issued)
+		}
+		l.saveBook(b)
+	}
+}

@@ -1,0 +1,164 @@
+package ledger_test
+
+import (
+	"bytes"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// parseTrade reads the kinds of claimEvent, each with a number: an exchange rate in 0.0001 USD for L and X, a lease
+// from 1 on for C, H, U, R, E and F, and otherwise an amount. Events with the same number are one story.
+func parseTrade(script string) (events []claimEvent) {
+	var earned []int64
+	for word := range strings.FieldsSeq(script) {
+		n, _ := strconv.Atoi(word[1:])
+		e := claimEvent{kind: rune(word[0]), story: n, lease: n - 1, amount: int64(n) * joule}
+		switch e.kind {
+		case 'X':
+			e.rate = ledger.NUSD(n) * 100_000
+		case 'L':
+			e.rate = ledger.NUSD(n) * 100_000
+			e.lease = len(earned)
+			earned = append(earned, jouleAt(e.rate, 49))
+		case 'C':
+			e.amount = earned[e.lease]
+		}
+		events = append(events, e)
+	}
+	return events
+}
+
+func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
+	const (
+		high  = "L1000 L1000 L1000 "
+		low   = "L125 L125 L125 "
+		two   = "L1000 L125 "
+		three = "L1000 L125 L500 "
+	)
+	for name, c := range map[string]struct {
+		start, one, other string
+		cents             int64 // of the claim in the end
+	}{
+		"a small payout after a cheap fine":   {high + "X125 ", "f1460 X125 X125 J10", "J10 f1460", 12775},
+		"a payout and earnings in escrow":     {high, "e490 J980 L125", "f490 J980 X1000 X1000 L125", 4900},
+		"a sale and earnings in escrow":       {low, "e3920 S98 L1000", "f3920 S98 X125 X125 L1000", 4900},
+		"a correction after a void":           {"L1000 L1000 L125 J2450 X1000 ", "e490 V490 C1", "C1", 4355},
+		"a fine behind a voided fine":         {low + "X1000 ", "e1471 e1470 V1471", "e1470", 0},
+		"a fine during an open sale":          {high, "s147 f490 N147", "f490", 9800},
+		"a fine that the stake has paid":      {high, "s147 f490 X1000 X1000 N147 J490", "f490 J490", 4900},
+		"a payout beside a fined stake":       {low + "X1000 ", "j800 e12000 Y800 V12000", "J800", 13700},
+		"a sale that moves to a later period": {"L125 S45 L400 ", "C1 L125", "s4 C1 L125 N4", 5300},
+		"a rejected report":                   {two, "R2 J400 V2", "J400 R2 V2", 8911},
+		"a hold between payouts":              {two, "J200 H2 S20 C2", "H2 J200 S20 C2", 900},
+		"a payout beside a released hold":     {two, "H2 J400 U2", "J400 H2 U2", 8911},
+		"a sale beside a released hold":       {two, "H1 S40 U1", "S40 H1 U1", 5800},
+		"a report's fine":                     {two, "R2 F2 J400", "J400 R2 F2", 800},
+		"a fine during another's escrow":      {three + "J500 S20 ", "R1 E1 R2 F2 V1", "R2 F2", 4355},
+		"a fine and a correction":             {three + "J500 S20 ", "R1 F1 C2", "C2 R1 F1", 300},
+		"a correction during an escrow":       {three, "R1 E1 J500 S20 C2", "J500 S20 R1 E1 C2", 300},
+		"the least fine is 1 USD":             {two, "R1 F1", "C1 f80", 4800},
+		"a correction after more earnings":    {two, "J400 L125 C2", "C2 J400 L125", 5800},
+		"a recorded payout":                   {two, "P400 C2", "C2 P400", 900},
+		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			one, other := trade(t, parseTrade(c.start+c.one)), trade(t, parseTrade(c.start+c.other))
+			if len(one.refusals) > 0 || len(other.refusals) > 0 {
+				t.Fatalf("these stories were refused: %v and %v", one.refusals, other.refusals)
+			}
+			got, want := one.wealth(), other.wealth()
+			want.treasuryJoule = got.treasuryJoule // a report's fine goes to the customer
+			if !got.isNear(want) || (got.claimUSD+100)/cent != c.cents {
+				t.Errorf("got %+v and %+v, want a claim of %d cents in both", got, want, c.cents)
+			}
+		})
+	}
+}
+
+func TestM20_AHoldCountsEarlierPayoutsInJoule(t *testing.T) {
+	for script, cents := range map[string]int64{"J400 H2": 900, "j400 H2": 900, "J400 L125 H2": 5800} {
+		trade(t, parseTrade("L1000 L125 "+script)).wantCents(cents)
+	}
+	s := trade(t, parseTrade("L1000 L125 J400 s40 H2"))
+	s.refused(&ledger.ClaimWithdrawal{Withdrawal: 2, Operator: "till"}, ledger.CodeInsufficient)
+}
+
+func TestM20_JouleWhoseDollarsAFineTookLeavesTheClaim(t *testing.T) {
+	s := trade(t, parseTrade("L125 L125 L125 X1000 f1460 S1 L1000 S49"))
+	s.wantClaim(ledger.DollarClaim{}, (11760-1460-88)*joule)
+}
+
+// The fine finds no JOULE, so it takes only USD. The sale takes a tenth more than 980 JOULE.
+func TestM20_AnOpenSaleDoesNotShieldAClaimWithoutAStake(t *testing.T) {
+	s := unheldSeller(t, highRate, highRate, highRate)
+	id := s.request(147 * usd)
+	s.fine(490 * joule)
+	s.must(&ledger.CancelWithdrawal{Withdrawal: id})
+	s.wantInTheEnd(98*usd, (1470-1078)*joule)
+}
+
+func TestM20_AForgottenLeaseRepricesNoEarlierPayout(t *testing.T) {
+	const before = "L1000 L500 J400 S10 L125 J100 L500"
+	s := trade(t, parseTrade(before))
+	le := s.lease(s.leases[2])
+	for range 3 {
+		s.wait(40)
+		s.must(&ledger.Forget{})
+	}
+	s.must(&ledger.RecallLease{Lease: le.ID, Customer: le.Customer, Host: le.Host, Charged: 50 * usd, Paid: 3920 * joule, Fee: 80 * joule})
+	s.must(s.correction(le.ID, 3920*joule))
+	if got, want := s.wealth(), trade(t, parseTrade(before+" C3")).wealth(); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestM20_ALeaseThatSpansAPayoutIsCorrectedInBothPeriods(t *testing.T) {
+	s := unheldSeller(t, highRate, highRate, highRate)
+	s.sell(147 * usd)
+	s.deposit("more", 200, 0)
+	s.spend("dc-1", 50)
+	s.must(&ledger.SetRate{NUSDPerJoule: lowRate})
+	long := s.open("long")
+	for _, minutes := range []uint64{50, 100} {
+		s.now += 50 * 60_000
+		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(long, ledger.Totals{WallMs: minutes * 60_000}, minutes == 100)}})
+		s.sell(10 * usd)
+	}
+	s.must(s.correction(long, 2*3920*joule))
+	s.wantInTheEnd(196*usd, 0)
+}
+
+func TestM20_ATreasuryWithoutJouleReturnsItAfterTheCorrection(t *testing.T) {
+	s := trade(t, parseTrade("L1000 L125 S10"))
+	s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
+	s.must(s.correction(s.leases[1], 3920*joule))
+	s.wantClaim(ledger.DollarClaim{Amount: 390 * joule, Dollars: 39 * usd}, 0)
+}
+
+func TestM20_AForkLeavesThePeriodsAlone(t *testing.T) {
+	s := trade(t, parseTrade("L1000 L125 S10"))
+	before := snapshotBytes(t, s.l)
+	res := s.l.Fork().Apply(s.now, &ledger.Envelope{Key: "try", Command: s.correction(s.leases[1], 3920*joule)})
+	if res.Code != ledger.CodeOK || !bytes.Equal(before, snapshotBytes(t, s.l)) {
+		t.Errorf("got %v, or the ledger has changed", res.Code)
+	}
+}
+
+func TestM20_AnOpenSaleOutlastsTheRevision(t *testing.T) {
+	s := newSeller(t, ledger.RevisionDollars, highRate, highRate, highRate)
+	id := s.request(49 * usd)
+	s.earn(lowRate, 0)
+	s.must(ledger.RevisionClaims.Command())
+	s.wantClaim(ledger.DollarClaim{Amount: 4900 * joule, Dollars: 147 * usd}, 0)
+	s.must(&ledger.CancelWithdrawal{Withdrawal: id})
+	s.wantInTheEnd(196*usd, 0)
+}
+
+// A restore refuses more than 128 periods. The first period has an open sale and a fine in escrow when it is dropped.
+func TestM17_OldPeriodsAreDropped(t *testing.T) {
+	s := trade(t, parseTrade("L1000 s20 e100 "+strings.Repeat("L125 S45 L1000 S45 ", 66)+"N20 V100 C1"))
+	s.wantInTheEnd(132*4*usd, 0)
+}
