@@ -210,8 +210,8 @@ func (b *claimBook) fold() *claimFold {
 	return f
 }
 
-// adoptClaims starts the books at RevisionClaims. Period 0 has a supplier's open sales, so that they keep their
-// price, and period 1 its claim. Those earnings may have had any exchange rate.
+// adoptClaims starts the books at RevisionClaims. A supplier's claim becomes its first period, whose earnings may
+// have had any exchange rate. Earlier sales keep their price, even if they are open.
 func (l *Ledger) adoptClaims() {
 	var remembered rateRange
 	for _, rate := range l.rates {
@@ -221,19 +221,16 @@ func (l *Ledger) adoptClaims() {
 	}
 	for id := SupplierID(1); id <= l.SupplierCount(); id++ {
 		s := l.suppliers.edit(int(id))
-		selling := periodEarnings{rateRange: remembered}
-		for _, w := range l.openWithdrawalsOf(s.usd) {
-			sale, _ := l.sales.get(uint32(w.ID))
-			selling.earned = selling.earned.plus(DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)})
-		}
-		if s.claim.isEmpty() && selling.earned.isEmpty() {
+		if s.claim.isEmpty() && l.requestedOf(s.usd) == 0 {
 			continue
 		}
-		selling.include(selling.earned.rate())
-		selling.include(s.claim.rate())
-		s.recent = periodEarnings{rateRange: selling.rateRange, earned: s.claim, number: 1, newestLease: l.LeaseCount()}
-		l.claimBooks.put(claimBook{supplier: id, periods: []claimPeriod{{periodEarnings: selling}}, sold: selling.earned.Amount})
-		b := l.bookOf(id)
+		s.recent = periodEarnings{rateRange: remembered, earned: s.claim, newestLease: l.LeaseCount()}
+		s.recent.include(s.claim.rate())
+		for _, w := range l.openWithdrawalsOf(s.usd) {
+			sale, _ := l.sales.get(uint32(w.ID))
+			s.recent.include(DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}.rate())
+		}
+		b := &claimBook{supplier: id, periods: []claimPeriod{{periodEarnings: s.recent}}}
 		for _, f := range l.finesInEscrow(id) {
 			l.fines.edit(int(f.ID)).FromClaim = l.valueFine(b, &f.Plan, f.Issued)
 		}

@@ -13,8 +13,14 @@ func saleChange(w *Withdrawal) claimChange {
 	return claimChange{periods: w.Periods, payout: DollarClaim{Dollars: NUSD(w.Amount)}}
 }
 
+// salesInBook returns a supplier's open sales, except those from before RevisionClaims.
+func (l *Ledger) salesInBook(id SupplierID) []*Withdrawal {
+	open := l.openWithdrawalsOf(l.suppliers.get(int(id)).usd)
+	return slices.DeleteFunc(open, func(w *Withdrawal) bool { return w.Periods.end == 0 })
+}
+
 func (l *Ledger) openSales(id SupplierID) (changes []claimChange) {
-	for _, w := range l.openWithdrawalsOf(l.suppliers.get(int(id)).usd) {
+	for _, w := range l.salesInBook(id) {
 		changes = append(changes, saleChange(w))
 	}
 	return changes
@@ -81,7 +87,7 @@ type repricing struct {
 func (l *Ledger) planRepricing(id SupplierID, due NJ) (plan repricing) {
 	s := l.suppliers.get(int(id))
 	due = max(due, -NJ(l.balance(s.joule)))
-	for _, w := range slices.Backward(l.openWithdrawalsOf(s.usd)) {
+	for _, w := range slices.Backward(l.salesInBook(id)) {
 		sale, _ := l.sales.get(uint32(w.ID))
 		sale.Amount = min(sale.Amount, due-plan.total)
 		plan.open = append(plan.open, sale)

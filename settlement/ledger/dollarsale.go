@@ -166,8 +166,9 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	waiting, reference := l.withdrawingAccount(JOULE), ref("withdrawal", w.ID)
 	id := l.supplierOf(w.Account)
 	b := l.bookOf(id)
+	isInBook := b != nil && w.Periods.end != 0
 	if w.State == WithdrawalConfirmed {
-		if b != nil {
+		if isInBook {
 			b.apply(saleChange(w))
 			l.saveBook(b)
 		}
@@ -177,13 +178,16 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	}
 	l.transfer(&Transfer{Debit: w.Account, Credit: treasuryUSD, Amount: w.Amount, Reason: ReasonSellReturn, Ref: reference})
 	l.moveSome(Transfer{Reason: ReasonSellReturn, Ref: reference}, waiting, l.suppliers.get(int(id)).joule, sale.Amount)
-	if b != nil {
+	returned := DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}
+	switch {
+	case isInBook:
 		b.sold -= sale.Amount
-		l.settleBook(b, anyAmount)
-		return
+	case b != nil:
+		b.periods[0].earned = b.periods[0].earned.plus(returned)
+	default:
+		l.setClaim(id, l.DollarClaim(id).plus(returned))
 	}
-	claim := l.DollarClaim(id)
-	l.setClaim(id, DollarClaim{Amount: claim.Amount + sale.Amount, Dollars: claim.Dollars + NUSD(w.Amount)})
+	l.settleBook(b, anyAmount)
 }
 
 // blockedSale says why a supplier's open withdrawals in USD must wait, or returns "".
