@@ -101,16 +101,16 @@ func TestM20_AnOpenSaleDoesNotShieldAClaimWithoutAStake(t *testing.T) {
 }
 
 func TestM20_AForgottenLeaseRepricesNoEarlierPayout(t *testing.T) {
-	const before = "L1000 L500 J400 S10 L125 J100 L500"
+	const before = "L1000 L500 L125 J400 S10 L125 J100 L500"
 	s := trade(t, parseTrade(before))
-	le := s.lease(s.leases[2])
+	le := s.lease(s.leases[3])
 	for range 3 {
 		s.wait(40)
 		s.must(&ledger.Forget{})
 	}
 	s.must(&ledger.RecallLease{Lease: le.ID, Customer: le.Customer, Host: le.Host, Charged: 50 * usd, Paid: 3920 * joule, Fee: 80 * joule})
 	s.must(s.correction(le.ID, 3920*joule))
-	if got, want := s.wealth(), trade(t, parseTrade(before+" C3")).wealth(); got != want {
+	if got, want := s.wealth(), trade(t, parseTrade(before+" C4")).wealth(); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
