@@ -129,12 +129,14 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 		attempt.Cause, attempt.Detail = joulev1.RunCauseOutOfMemory, "it used more memory than --memory allows"
 	case hadKill || end.Message == "":
 		f.judgeExit(attempt, end)
+	case f.LeaseCauses[attempt.AllocId] != "": // a host's word can't restart what the servers have stopped
+		attempt.Cause = f.LeaseCauses[attempt.AllocId]
 	case code == startcode.Interrupted:
 		attempt.Cause = joulev1.RunCauseHostLost
 	case strings.HasSuffix(message, startcode.OwnersStop):
 		attempt.Cause = joulev1.RunCauseMoved
 	default:
-		attempt.Cause = cmp.Or(f.LeaseCauses[attempt.AllocId], joulev1.RunCauseStopped)
+		attempt.Cause = joulev1.RunCauseStopped
 	}
 }
 

@@ -79,6 +79,7 @@ func TestR5_OneEndAndOneExitCode(t *testing.T) {
 		"too little of it after a move":  {allocs{lost(ended(killing, exit(0))), tooSmall}, "", "budget 6"},
 		"a budget that is used up":       {allocs{stoppedByHost("stopped: used up")}, "budget", "budget 125"},
 		"no money":                       {allocs{refused("too little (code: cannot_pay)")}, "", "no_money 125"},
+		"an operator's stop, disguised":  {allocs{stoppedByHost("x (code: interrupted)")}, "stopped", "stopped 125"},
 		"no image":                       {allocs{refused("no such image")}, "", "cant_start 1"},
 		"out of memory":                  {allocs{afterKill(137, "OOM Killed")}, "", "out_of_memory 137"},
 		"an exit after a kill":           {allocs{afterKill(3, "OOM Killed")}, "", "exited 3"},

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -24,5 +26,13 @@ func TestR5_WaitAndRunsShowTheVerdict(t *testing.T) {
 		if !strings.Contains(got, "unsaved writes are lost; billed for 1m30s") || strings.Contains(got, "\x1b") {
 			t.Errorf("got %q, want the loss, and no control character of the host", got)
 		}
+	}
+}
+
+func TestR4_StopFindsARunBetweenTwoAttempts(t *testing.T) {
+	jobs := []*api.JobListStub{{ID: "done", Status: "dead"}, {ID: "moving", Status: "dead"}, {ID: "live", Status: "running"}}
+	records := []*joulev1.Run{{Name: "done", State: joulev1.RunSucceeded, EndedUnixMs: 1}, {Name: "moving", State: joulev1.RunWaiting}, {Name: "live", State: joulev1.RunRunning}}
+	if got := betweenAttempts(jobs, records); len(got) != 1 || got[0] != "moving" {
+		t.Errorf("got %q", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -31,8 +32,25 @@ func unfinished(runs []*api.JobListStub) (names []string) {
 	return names
 }
 
+// betweenAttempts returns the names of the runs whose dead jobs are about to be submitted again (rule R4).
+func betweenAttempts(jobs []*api.JobListStub, records []*joulev1.Run) (names []string) {
+	for _, job := range jobs {
+		goesOn := slices.ContainsFunc(records, func(run *joulev1.Run) bool { return run.Name == job.ID && !run.HasEnded() })
+		if !job.Stop && job.Status == "dead" && goesOn {
+			names = append(names, job.ID)
+		}
+	}
+	return names
+}
+
 func stopRuns(in *frame.Invocation, runs []*api.JobListStub) error {
 	names := unfinished(runs)
+	if len(names) < len(runs) {
+		if server, err := dialRuns(in); err == nil { // servers without records resubmit nothing
+			records, _ := server.current(in.Arg(0), false)
+			names = append(names, betweenAttempts(runs, records)...)
+		}
+	}
 	unlabelled := func(name string) bool { return !nomad.HasLabel(name, in.Arg(0)) }
 	if len(names) > 1 && slices.ContainsFunc(names, unlabelled) {
 		return frame.Invalidf("", "%s names %d runs that don't share it as their label: choose one of %s", in.Arg(0), len(names), someOf(names))

@@ -66,7 +66,9 @@ func (r *Records) writers(ctx context.Context, namespace string) ([]*api.JobList
 		return nil, err
 	}
 	return slices.DeleteFunc(jobs, func(job *api.JobListStub) bool {
-		return !isRun(job) || len(writtenVolumes(job.Meta)) == 0 || r.endOf(job) != nil
+		seen, _ := r.lastSeen(nomad.JobID{Namespace: job.Namespace, ID: job.ID})
+		isStopped := job.Stop && seen.index == job.ModifyIndex && !seen.hasLease // its host may never report the task's end
+		return !isRun(job) || len(writtenVolumes(job.Meta)) == 0 || r.endOf(job) != nil || isStopped
 	}), nil
 }
 
@@ -124,18 +126,19 @@ func (r *Records) register(ctx context.Context, job *api.Job, index uint64) erro
 // because the leader may be of a release that has no queue.
 func (r *Records) Follow(ctx context.Context, state *nomadstate.Mirror) {
 	var live map[nomad.JobID]bool
-	for {
+	const queuesEvery = 5 // rounds
+	for round := 0; ; round++ {
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(followEvery):
 		}
-		live = r.look(ctx, state, live)
+		live = r.look(ctx, state, live, round%queuesEvery == 0)
 	}
 }
 
-// look returns the runs whose jobs are live.
-func (r *Records) look(ctx context.Context, state *nomadstate.Mirror, wasLive map[nomad.JobID]bool) map[nomad.JobID]bool {
+// look returns the runs whose jobs are live. Without allQueues, it advances only the namespaces that have changed.
+func (r *Records) look(ctx context.Context, state *nomadstate.Mirror, wasLive map[nomad.JobID]bool, allQueues bool) map[nomad.JobID]bool {
 	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
 	defer cancel()
 	live, due := map[nomad.JobID]bool{}, map[string]bool{}
@@ -148,7 +151,7 @@ func (r *Records) look(ctx context.Context, state *nomadstate.Mirror, wasLive ma
 			continue
 		}
 		live[job.JobID] = job.IsLive()
-		if spec.IsQueued || !job.IsLive() {
+		if spec.IsQueued && (allQueues || !wasLive[job.JobID]) || !job.IsLive() {
 			due[job.Namespace] = true
 		}
 	}

@@ -34,8 +34,9 @@ type seenJob struct {
 
 // outcome is what a refresh has found.
 type outcome struct {
-	settled bool            // all runs of the name are
-	end     *nomad.EndedRun // of the run that has the job; nil: it hasn't ended
+	settled  bool            // all runs of the name are
+	end      *nomad.EndedRun // of the run that has the job; nil: it hasn't ended
+	hasLease bool            // one of the runs has an open one
 }
 
 func isRun(job *api.JobListStub) bool { return job.Meta[nomad.RunMeta] != "" && job.ParentID == "" }
@@ -152,7 +153,7 @@ func (r *Records) refresh(ctx context.Context, job nomad.JobID, report *Report) 
 	if report != nil {
 		return outcome{}, nomadError(errConflict)
 	}
-	return outcome{}, nil // the other server keeps it current
+	return outcome{hasLease: true}, nil // the other server keeps it current
 }
 
 func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID, report *Report) (result outcome, _ error) {
@@ -169,17 +170,10 @@ func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID, report *Repo
 		old := cmp.Or(stored[o.id], &record{run: &joulev1.Run{Id: o.id, Name: job.ID}})
 		next := &record{run: proto.CloneOf(old.run), packedJob: old.packedJob, index: old.index}
 		o.report = report
-		resubmit := false
-		err := r.ledger.Read(ctx, func(l *ledger.Ledger) error {
-			next.settled, resubmit = update(l, job.Namespace, next.run, o, time.Now())
-			return nil
-		})
-		if err != nil {
+		if err := r.judge(ctx, job.Namespace, next, o); err != nil {
 			return outcome{}, err
 		}
-		if resubmit {
-			r.resubmit(ctx, o)
-		}
+		result.hasLease = result.hasLease || o.hasLease
 		result.settled = result.settled && next.settled
 		if o.job != nil && next.run.HasEnded() {
 			result.end = new(nomad.EndedRun(runjudge.EndingOf(next.run)))
@@ -197,17 +191,36 @@ func (r *Records) refreshOnce(ctx context.Context, job nomad.JobID, report *Repo
 	return result, nil
 }
 
+// judge updates a record, and resubmits its run if that can go on. If Nomad forbids that, the run ends.
+func (r *Records) judge(ctx context.Context, namespace string, rec *record, o *observation) error {
+	before, resubmit := proto.CloneOf(rec.run), false
+	err := r.ledger.Read(ctx, func(l *ledger.Ledger) error {
+		rec.settled, resubmit = update(l, namespace, rec.run, o, time.Now())
+		return nil
+	})
+	if err != nil || !resubmit {
+		return err
+	}
+	err = r.resubmit(ctx, o)
+	if err != nil {
+		r.log.WarnContext(ctx, "can't start an interrupted run again", "job", *o.job.ID, "error", err)
+	}
+	if statusOf(err) != http.StatusForbidden {
+		return nil
+	}
+	rec.run, o.job.Stop = before, new(true)
+	return r.judge(ctx, namespace, rec, o)
+}
+
 // resubmit makes Nomad place a dead job again, once for each allocation. After a failure, the next refresh tries again.
-func (r *Records) resubmit(ctx context.Context, o *observation) {
+func (r *Records) resubmit(ctx context.Context, o *observation) error {
 	const rerunMeta = "joule_rerun" // Nomad only runs a new version of a batch job again
 	after := fmt.Sprint(o.allocs[len(o.allocs)-1].CreateIndex)
 	if o.job.Meta[rerunMeta] == after {
-		return
+		return nil
 	}
 	o.job.SetMeta(rerunMeta, after)
-	if err := r.register(ctx, o.job, *o.job.JobModifyIndex); err != nil {
-		r.log.WarnContext(ctx, "can't start an interrupted run again", "job", *o.job.ID, "error", err)
-	}
+	return r.register(ctx, o.job, *o.job.JobModifyIndex)
 }
 
 // recordsOf returns a name's records by their runs' IDs.
@@ -236,6 +249,7 @@ type observation struct {
 	spec     *api.Job // job, or else the job of one of its allocations; nil: it isn't known
 	allocs   []allocation
 	unplaced string  // why it finds no host
+	hasLease bool    // an open one; update sets it
 	report   *Report // that has just arrived; may be nil
 }
 

@@ -44,11 +44,11 @@ func update(l *ledger.Ledger, namespace string, run *joulev1.Run, o *observation
 	}
 	verdict := runjudge.Judge(run, facts)
 	shorten(run)
-	isPaid := updateCharges(l, run)
-	return isPaid && run.HasEnded(), verdict.Resubmit && facts.Detached
+	o.hasLease = !updateCharges(l, run)
+	return !o.hasLease && run.HasEnded(), verdict.Resubmit && facts.Detached
 }
 
-// causeInLedger says why the servers have stopped an attempt's task; "" if they haven't, or an operator has.
+// causeInLedger says why the servers have stopped an attempt's task; "" if they haven't.
 func causeInLedger(l *ledger.Ledger, attempt *joulev1.RunAttempt) string {
 	lease, _ := l.Lease(ledger.LeaseID(attempt.LeaseId))
 	lackedFunds := lease.StopAsked == ledger.CloseFunds || lease.Reason == ledger.CloseFunds
@@ -57,6 +57,8 @@ func causeInLedger(l *ledger.Ledger, attempt *joulev1.RunAttempt) string {
 		return joulev1.RunCauseBudget
 	case lackedFunds:
 		return joulev1.RunCauseNoMoney
+	case lease.StopAsked == ledger.CloseOperator, lease.Reason == ledger.CloseOperator:
+		return joulev1.RunCauseStopped
 	case lease.Reason == ledger.CloseHostLost:
 		return joulev1.RunCauseHostLost
 	}

@@ -30,13 +30,14 @@ import (
 // world is a server's records and a Nomad in memory, whose allocations the test makes.
 type world struct {
 	*Records
-	t        *testing.T
-	mu       sync.Mutex
-	index    uint64
-	jobs     map[string]*api.Job
-	allocs   map[string][]*api.AllocationListStub // by job; an ID is the job's name and a digit
-	vars     map[string]*api.Variable
-	unplaced string // the constraint that rules out all hosts
+	t          *testing.T
+	mu         sync.Mutex
+	index      uint64
+	jobs       map[string]*api.Job
+	allocs     map[string][]*api.AllocationListStub // by job; an ID is the job's name and a digit
+	vars       map[string]*api.Variable
+	unplaced   string // the constraint that rules out all hosts
+	isReadOnly bool   // the server's token can't submit jobs
 }
 
 func newWorld(t *testing.T) *world {
@@ -52,6 +53,10 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	out := httptest.NewRecorder()
 	out.Header().Set("X-Nomad-Index", "1")
 	out.Header().Set("X-Nomad-LastContact", "1")
+	if w.isReadOnly && r.Method == http.MethodPut && r.URL.Path == "/v1/jobs" {
+		out.WriteHeader(http.StatusForbidden)
+		return out.Result(), nil
+	}
 	err := json.NewEncoder(out).Encode(w.answer(r))
 	return out.Result(), err
 }
@@ -238,4 +243,24 @@ func TestAHostsReportsAreBounded(t *testing.T) {
 			t.Errorf("after the last report: got %v", files)
 		}
 	})
+}
+
+func TestR4_ARunThatNomadWontTakeAgainEnds(t *testing.T) {
+	w := newWorld(t)
+	w.submit("j", "")
+	w.isReadOnly = true
+	w.end("j", interrupted)
+	if run := w.run("j"); run.State != joulev1.RunFailed || len(run.Attempts) != 1 {
+		t.Errorf("got %v", run)
+	}
+}
+
+func TestR4_AHungHostDoesNotBlockTheQueue(t *testing.T) {
+	w := newWorld(t)
+	w.submit("first", "x:/x")
+	w.submit("second", "x:/x")
+	w.wantPlaceable("at first", "first")
+	w.end("first", exited(0))
+	w.jobs["first"].Stop, w.allocs["first"][0].ClientStatus = new(true), api.AllocClientStatusRunning
+	w.wantPlaceable("once the stopped run has no lease", "second")
 }
