@@ -66,14 +66,8 @@ func PruneCheckpoint(dir string, previous, current []string) error {
 
 // SaveOut stores the named entries of the directory out as a local checkpoint's copy of /out.
 func SaveOut(dir, out string, names []string) error {
-	isNamed := filetree.Skipping(names)
-	var others []string
-	err := filetree.Walk(out, func(name string) bool {
-		if !isNamed(name) {
-			others = append(others, name)
-		}
-		return !isNamed(name)
-	}, func(filetree.Entry) error { return nil })
+	isNamed := filetree.OneOf(names)
+	others, err := findOmitted(out, func(name string) bool { return !isNamed(name) })
 	packed := packing(out, others)
 	fresh := filepath.Join(dir, newSavedOutFile)
 	if err := errors.Join(err, writeArchive(fresh, packed), packed.Close()); err != nil {

@@ -49,8 +49,8 @@ func (s *Spec) allDirs() []dir {
 func (s *Spec) prepareDirs() error {
 	for _, d := range s.dirs() {
 		_, err := os.Stat(d.local + "/")
-		if err == nil && d.sent && (d.name != "in" || len(s.InOmit) == 0) { // what stays here may be too large, or unreadable
-			_, err = dirstream.Fingerprint(d.local)
+		if err == nil && d.sent {
+			_, err = s.omittedOf(d)
 		}
 		if err != nil && (!d.fetched || !errors.Is(err, fs.ErrNotExist)) {
 			return d.wrapError(err)
@@ -84,14 +84,41 @@ func isLocalError(err error) bool {
 	return path || rename || errors.Is(err, dirstream.ErrTooLarge)
 }
 
+// omittedOf returns the entries of a directory that aren't sent.
+func (s *Spec) omittedOf(d dir) ([]string, error) {
+	if d.name != "in" {
+		return findOmitted(d.local, IsSavedOut)
+	}
+	return findOmitted(d.local, func(name string) bool { return slices.Contains(s.InOmit, name) || s.InSkip != nil && s.InSkip(name) })
+}
+
+// findOmitted lists a directory's omitted entries. It fails if the others don't fit an archive.
+func findOmitted(dir string, isOmitted func(name string) bool) (omitted []string, _ error) {
+	skip := func(name string) bool {
+		if !isOmitted(name) {
+			return false
+		}
+		omitted = append(omitted, name)
+		return true
+	}
+	var entries, bytes int64
+	err := filetree.Walk(dir, skip, func(e filetree.Entry) error {
+		entries++
+		bytes += e.Info.Size()
+		if entries > dirstream.MaxEntries || bytes > dirstream.MaxBytes {
+			return dirstream.ErrTooLarge
+		}
+		return nil
+	})
+	return omitted, err
+}
+
 func (a *attempt) send(ctx context.Context, d dir) error {
 	r, w := io.Pipe()
 	defer func() { _ = r.Close() }()
-	var omit []string
-	if d.name == "in" {
-		omit = a.spec.InOmit
-	} else {
-		omit = []string{savedOutFile, newSavedOutFile}
+	omit, err := a.spec.omittedOf(d)
+	if err != nil {
+		return err
 	}
 	go func() { w.CloseWithError(dirstream.PackExcept(w, d.local, omit)) }()
 	progress := filetree.NewProgress(a.name+": sending --"+d.name, func(line string) { a.printStatus("%s", line) })

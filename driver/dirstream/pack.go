@@ -53,7 +53,7 @@ type entry struct {
 // sockets, pipes and devices, which have no content.
 func walk(dir string, omit []string, visit func(entry) error) error {
 	var q quota
-	isOmitted := filetree.Skipping(omit)
+	isOmitted := filetree.OneOf(omit)
 	skip := func(name string) bool { return isOmitted(toSlash(name)) }
 	return filetree.Walk(dir, skip, func(e filetree.Entry) error {
 		if err := q.add(e.Info.Size()); err != nil {

@@ -82,7 +82,7 @@ func install(root *os.Root, stage string, got *Unpacked, links Links) error {
 		items = append(items, item)
 	}
 	refused, err := filetree.Install(root, items)
-	got.Names = slices.DeleteFunc(got.Names, filetree.Skipping(refused))
+	got.Names = slices.DeleteFunc(got.Names, filetree.OneOf(refused))
 	got.Refused = append(got.Refused, refused...)
 	return err
 }

@@ -54,8 +54,8 @@ func Walk(dir string, skip func(name string) bool, visit func(Entry) error) erro
 	})
 }
 
-// Skipping returns a skip function for a list of names.
-func Skipping(names []string) func(name string) bool {
+// OneOf returns a function that reports whether a name is in a list.
+func OneOf(names []string) func(name string) bool {
 	sorted := slices.Sorted(slices.Values(names))
 	return func(name string) bool {
 		_, isListed := slices.BinarySearch(sorted, name)

@@ -148,10 +148,11 @@ func (r *restore) addPlaces(e Entry) {
 func (r *restore) keepNewer() error {
 	r.Kept = nil
 	for _, e := range r.entries {
-		old := r.present[e.Name]
-		changed := time.Unix(0, old.ModTime)
-		isNewer := !r.KeepAfter.IsZero() && changed.After(r.KeepAfter) && changed.Before(time.Now())
-		if isNewer && old.Mode.IsRegular() && e.Mode.IsRegular() && !r.has(e) {
+		if r.KeepAfter.IsZero() || !e.Mode.IsRegular() || r.has(e) {
+			continue
+		}
+		old, err := r.root.Lstat(e.Name) // also below the user's links, which survey doesn't follow
+		if err == nil && old.Mode().IsRegular() && old.ModTime().After(r.KeepAfter) && old.ModTime().Before(time.Now()) {
 			r.Kept = append(r.Kept, e.Name)
 		}
 	}
@@ -160,7 +161,7 @@ func (r *restore) keepNewer() error {
 }
 
 func (r *restore) leaveOut(names []string) {
-	isNamed := filetree.Skipping(names)
+	isNamed := filetree.OneOf(names)
 	r.entries = slices.DeleteFunc(r.entries, func(e Entry) bool { return isNamed(e.Name) })
 }
 

@@ -118,12 +118,12 @@ func runJob(in *frame.Invocation) error {
 		return err
 	}
 	o.KeepOutput, o.Detached = o.Detach, o.Detach
-	o.InOmit, err = chooseFiles(in, "--in", o.In)
+	o.InSkip, err = chooseFiles(in, "--in", o.In, true)
 	if err != nil {
 		return err
 	}
 	if isLocalDir(o.Checkpoint) {
-		surveyFiles(o.Checkpoint, filetree.Skipping(nil)).warnOfLostFiles(in, "--checkpoint")
+		surveyFiles(o.Checkpoint, filetree.OneOf(nil)).warnOfLostFiles(in, "--checkpoint")
 	}
 	warnOfRepeatedFlags(in)
 	if err := provideVolumes(in, &o, serverAnswers); err != nil {

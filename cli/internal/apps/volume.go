@@ -188,11 +188,11 @@ func listVolumes(vs *volumes, m volume.Mount) error {
 }
 
 func putVolume(vs *volumes, m volume.Mount) error {
-	omitted, err := chooseFiles(vs.in, "DIR", vs.in.Arg(1))
+	skip, err := chooseFiles(vs.in, "DIR", vs.in.Arg(1), false)
 	if err != nil {
 		return err
 	}
-	s, err := vs.put(m.Name, "DIR", &volume.Copy{Dir: vs.in.Arg(1), Skip: filetree.Skipping(omitted)})
+	s, err := vs.put(m.Name, "DIR", &volume.Copy{Dir: vs.in.Arg(1), Skip: skip})
 	if err != nil {
 		return err
 	}

@@ -152,7 +152,7 @@ func dialVolumesOfRun(in *frame.Invocation, o *frame.JobOptions) (*volumes, erro
 // An attached run sends --in that way too if it can, and otherwise straight to the host.
 func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) error {
 	isNeeded := len(o.Mounts.Volumes()) > 0 || o.Detach && isLocalDir(o.In)
-	if !isNeeded && (!isLocalDir(o.In) || !serverAnswers || o.MemoryMiB < volumeMemoryMiB || !isSmallDir(o.In, o.InOmit)) {
+	if !isNeeded && (!isLocalDir(o.In) || !serverAnswers || o.MemoryMiB < volumeMemoryMiB || !isSmallDir(o.In, o.InSkip)) {
 		return nil
 	}
 	vs, err := dialVolumesOfRun(in, o)
@@ -167,11 +167,11 @@ func provideVolumes(in *frame.Invocation, o *frame.JobOptions, serverAnswers boo
 		return err
 	}
 	p.askForDisk(in, &o.Requires.DiskMiB)
-	if !isLocalDir(o.In) || !o.Detach && !isSmallDir(o.In, o.InOmit) {
+	if !isLocalDir(o.In) || !o.Detach && !isSmallDir(o.In, o.InSkip) {
 		return nil
 	}
 	vs.hasFallback = !o.Detach
-	input, err := vs.putInput(o.In, filetree.Skipping(o.InOmit), &p, !o.Detach)
+	input, err := vs.putInput(o.In, o.InSkip, &p, !o.Detach)
 	if err != nil && (o.Detach || in.CLI.Err() != nil) {
 		return err
 	}
@@ -198,11 +198,11 @@ func provideMapVolumes(in *frame.Invocation, s *app.Spec) (string, error) {
 		return "", err
 	}
 	if in.CLI.IsSet("in") {
-		omitted, err := chooseFiles(in, "--in", in.CLI.String("in"))
+		isOmitted, err := chooseFiles(in, "--in", in.CLI.String("in"), true)
 		if err != nil {
 			return "", err
 		}
-		input, err := vs.putInput(in.CLI.String("in"), skippedByMap(in, omitted), &p, false)
+		input, err := vs.putInput(in.CLI.String("in"), skippedByMap(in, isOmitted), &p, false)
 		if err != nil {
 			return "", err
 		}
@@ -218,8 +218,7 @@ func provideMapVolumes(in *frame.Invocation, s *app.Spec) (string, error) {
 }
 
 // skippedByMap leaves the omitted files out of --in, and the output with its state file, which grow while the program must stay the same.
-func skippedByMap(in *frame.Invocation, omitted []string) func(name string) bool {
-	isOmitted := filetree.Skipping(omitted)
+func skippedByMap(in *frame.Invocation, isOmitted func(name string) bool) func(name string) bool {
 	dir, _ := filepath.Abs(in.CLI.String("in"))
 	output, _ := filepath.Abs(in.CLI.String("output"))
 	return func(name string) bool {
@@ -244,10 +243,10 @@ func readMapMounts(in *frame.Invocation, s *app.Spec) (err error) {
 }
 
 // isSmallDir reports whether a directory's snapshot takes little of the quota, and of a task's memory.
-func isSmallDir(dir string, omitted []string) bool {
+func isSmallDir(dir string, skip func(name string) bool) bool {
 	const bytesMax, filesMax = 1 << 30, 10_000
 	var bytes, files int64
-	err := filetree.Walk(dir, filetree.Skipping(omitted), func(e filetree.Entry) error {
+	err := filetree.Walk(dir, skip, func(e filetree.Entry) error {
 		bytes, files = bytes+e.Info.Size(), files+1
 		if bytes > bytesMax || files > filesMax {
 			return fs.ErrInvalid

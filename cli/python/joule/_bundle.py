@@ -44,7 +44,7 @@ class Bundle:
                 self._add_module(imported)
         self._texts[SETTINGS_FILE] = json.dumps({**settings, "module": module, "name": name})
         if project is not None and (project / IGNORE_FILE).is_file():  # the upload applies it
-            needed = "".join(f"\n!/{own}" for own in ("joule", *self._texts))
+            needed = "".join(f"\n!/{own}" for own in ("joule", "joule/**", f"{GENERATED_MODULE}.py"))
             self._texts[IGNORE_FILE] = read_text(project / IGNORE_FILE) + needed
 
     def _add_module(self, name: str) -> None:

@@ -155,7 +155,7 @@ def test_a_projects_jouleignore_reaches_the_upload_and_spares_the_function() -> 
     script = "import pathlib\n@send\ndef work(n): pass\nbundle(work, pathlib.Path('user'))"
     directory = bundle(script, {".jouleignore": "\ufeff*.py"})
     rules = Path(directory, ".jouleignore").read_text().split()
-    assert rules == ["*.py", "!/joule", "!/joule_function.py", "!/joule/function.json"]
+    assert rules == ["*.py", "!/joule", "!/joule/**", "!/joule_function.py"]
 
 
 def test_only_a_change_of_the_function_changes_its_fingerprint() -> None:

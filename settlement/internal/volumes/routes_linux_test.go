@@ -83,12 +83,12 @@ func TestR6_EveryRouteGivesTheSameFiles(t *testing.T) {
 func TestR6_OldResultsDontReplaceNewerFiles(t *testing.T) {
 	w := newWorld(t)
 	v := w.as(acme, nil, "work")
-	v.Head = w.put("work", files{"older": "run", "newer": "run", "future": "run", "missing": "run"})
+	v.Head = w.put("work", files{"older": "run", "newer": "run", "d/x": "run", "future": "run", "missing": "run"})
 	c := &volume.Copy{KeepAfter: time.Now().Add(-time.Hour),
-		Dir: treeOf(t, `printf mine | tee older newer future; touch -d yesterday older; touch -d tomorrow future`)}
+		Dir: treeOf(t, `mkdir big; ln -s big d; printf mine | tee d/x older newer future; touch -d yesterday older; touch -d tomorrow future`)}
 	testkit.Must(v.Get(t.Context(), c))
-	w.dirHas(c.Dir, files{"older": "run", "newer": "mine", "future": "run", "missing": "run"})
-	if strings.Join(c.Kept, " ") != "newer" {
+	w.dirHas(c.Dir, files{"older": "run", "newer": "mine", "big/x": "mine", "future": "run", "missing": "run"})
+	if strings.Join(c.Kept, " ") != "d/x newer" {
 		t.Errorf("it says that it has kept %q", c.Kept)
 	}
 }
