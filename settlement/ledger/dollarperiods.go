@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// claimPeriodsMax is how many periods of a supplier can still be repriced (rule M17).
+// claimPeriodsMax is how many periods of a supplier can still be repriced. It bounds the ledger's memory.
 const claimPeriodsMax = 128
 
 // periodEarnings is the part of a period that usage records change. The supplier's row has the earnings
@@ -213,6 +213,14 @@ func (b *claimBook) fold() *claimFold {
 // adoptClaims starts the books at RevisionClaims. A supplier's claim becomes its first period, whose earnings may
 // have had any exchange rate. Earlier sales keep their price, even if they are open.
 func (l *Ledger) adoptClaims() {
+	for id, le := range l.leases.all() {
+		if le.PayIn == USD && le.Paid > 0 {
+			l.leases.edit(int(id)).Periods = onlyPeriod(0)
+		}
+	}
+	for i := range l.earningsHolds {
+		l.earningsHolds[i].Periods = onlyPeriod(0)
+	}
 	var remembered rateRange
 	for _, rate := range l.rates {
 		if !rate.Doubtful {

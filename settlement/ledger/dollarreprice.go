@@ -206,7 +206,7 @@ func (l *Ledger) ifHoldsAreTaken(b *claimBook, holds []EarningsHold) *claimFold 
 
 // jouleToKeep returns the JOULE that it would cost a supplier if its held earnings were taken back.
 func (l *Ledger) jouleToKeep(now Time, id SupplierID) NJ {
-	holds := l.EarningsHolds(now, id)
+	holds := l.holdsByPeriod(now, id)
 	held := earningsHolds(holds).amount()
 	b := l.bookOf(id)
 	if b == nil {
@@ -230,10 +230,13 @@ func (l *Ledger) sellableDollars(id SupplierID) NUSD {
 
 // unheldDollars returns the largest sale after which the held earnings can still be taken back.
 func (l *Ledger) unheldDollars(now Time, b *claimBook) NUSD {
-	holds := l.EarningsHolds(now, b.supplier)
+	holds := l.holdsByPeriod(now, b.supplier)
 	f := l.ifHoldsAreTaken(b, holds)
 	spare := l.beyondHolds(b.supplier, earningsHolds(holds).amount())
 	limit := min(f.claim().Dollars, l.DollarClaim(b.supplier).Dollars-l.heldDollars(now, b.supplier))
+	if f.covered > l.ifHoldsAreTaken(b, nil).covered {
+		limit = min(limit, f.claim().Dollars-claimRounding-1) // or holdsOverdraw would block the sale
+	}
 	return largest(limit, func(dollars NUSD) bool { return f.soldWith(dollars)-b.sold <= spare })
 }
 
@@ -243,6 +246,6 @@ func (l *Ledger) holdsOverdraw(now Time, id SupplierID) bool {
 	if b == nil {
 		return false
 	}
-	f := l.ifHoldsAreTaken(b, l.EarningsHolds(now, id))
+	f := l.ifHoldsAreTaken(b, l.holdsByPeriod(now, id))
 	return f.claim().Dollars <= claimRounding && f.covered > l.ifHoldsAreTaken(b, nil).covered
 }

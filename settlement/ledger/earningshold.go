@@ -46,7 +46,9 @@ type EarningsHold struct {
 	Unconverted NUSD // the part of Charged that the supplier hasn't been paid for yet
 	Dollars     NUSD // the part of the supplier's DollarClaim that is held
 
-	Periods periodSpan // in which that was earned, from RevisionClaims on
+	// Periods are those of its leases, from RevisionClaims on. Leases that began in different periods have a hold each,
+	// the latest first, because their corrections would reprice different payouts.
+	Periods periodSpan
 }
 
 // Fields implements Lister.
@@ -77,13 +79,13 @@ func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 
 func compareHolds(a, b EarningsHold) int {
 	return cmp.Or(cmp.Compare(a.Customer, b.Customer), cmp.Compare(a.Supplier, b.Supplier),
-		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until))
+		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until), cmp.Compare(b.Periods.first, a.Periods.first))
 }
 
 // earningsHolds is sorted by compareHolds.
 type earningsHolds []EarningsHold
 
-// add merges a hold with the one of the same parties, reason and end.
+// add merges a hold with the one of the same parties, reason, end and first period.
 func (s *earningsHolds) add(h EarningsHold) {
 	if h.Charged <= 0 {
 		return
@@ -99,6 +101,15 @@ func (s *earningsHolds) add(h EarningsHold) {
 	row.Unconverted = plus(row.Unconverted, h.Unconverted)
 	row.Dollars = plus(row.Dollars, h.Dollars)
 	row.Periods.include(h.Periods)
+}
+
+// merged returns holds as people see them, without their periods.
+func (s earningsHolds) merged() (shown earningsHolds) {
+	for _, h := range s {
+		h.Periods = periodSpan{}
+		shown.add(h)
+	}
+	return shown
 }
 
 // span returns where a customer's holds are.
@@ -142,7 +153,15 @@ func (l *Ledger) allHolds(now Time) earningsHolds {
 
 // EarningsHolds returns the holds on a supplier's earnings at a time: by customer, and then those of reports.
 func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
-	var holds []EarningsHold
+	return append(l.paymentHolds(now, id).merged(), l.reportHolds(max(now, l.now), id)...)
+}
+
+// holdsByPeriod is EarningsHolds with the holds' periods.
+func (l *Ledger) holdsByPeriod(now Time, id SupplierID) []EarningsHold {
+	return append(l.paymentHolds(now, id), l.reportHolds(max(now, l.now), id)...)
+}
+
+func (l *Ledger) paymentHolds(now Time, id SupplierID) (holds earningsHolds) {
 	var done CustomerID
 	for _, stored := range l.earningsHolds {
 		if stored.Supplier != id || stored.Customer == done {
@@ -150,12 +169,13 @@ func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
 		}
 		done = stored.Customer
 		for _, h := range l.holdsFrom(max(now, l.now), stored.Customer) {
-			if h.Supplier == id && h.Amount > 0 {
+			holdsDollars := h.Dollars > claimRounding && l.follows(RevisionClaims)
+			if h.Supplier == id && (h.Amount > 0 || holdsDollars) {
 				holds = append(holds, h)
 			}
 		}
 	}
-	return append(holds, l.reportHolds(max(now, l.now), id)...)
+	return holds
 }
 
 func (l *Ledger) heldEarnings(now Time, id SupplierID) NJ {
@@ -169,8 +189,8 @@ func (l *Ledger) beyondHolds(id SupplierID, held NJ) NJ {
 	return NJ(l.balance(s.joule)) + l.bonded(s) + l.balanceOr0(s.unbonding) - held
 }
 
-// Payable returns how much of its balance a supplier may withdraw at a time. Requests, automatic
-// payouts and sales for USD all go by it.
+// Payable returns how much of its balance a supplier may withdraw at a time. Requests and automatic
+// payouts in JOULE go by it.
 func (l *Ledger) Payable(now Time, id SupplierID) NJ {
 	if !l.suppliers.has(int(id)) || l.Suspended(id) {
 		return 0
@@ -189,6 +209,10 @@ func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
 		return res
 	}
 	held := l.heldEarnings(l.now, id)
+	if held == 0 && l.jouleToKeep(l.now, id) > 0 {
+		return refuse(CodeInsufficient, "supplier %q can withdraw %s now, amount is %s: the rest is due for sales that a fine or correction has repriced",
+			l.supplierName(id), money(payable, JOULE), money(amount, JOULE))
+	}
 	why := "customers' payments can be or were taken back"
 	if len(l.reportHolds(l.now, id)) > 0 {
 		why = "customers have reported leases, or their payments can be taken back"
@@ -204,6 +228,10 @@ func (l *Ledger) blockedByHolds(now Time, id SupplierID) string {
 	lacking := -l.beyondHolds(id, l.jouleToKeep(now, id))
 	if lacking <= 0 {
 		return ""
+	}
+	if held == 0 {
+		return fmt.Sprintf("supplier %q owes %s for sales that a fine or correction has repriced: cancel the withdrawal, and request less",
+			l.supplierName(id), money(int64(lacking), JOULE))
 	}
 	return fmt.Sprintf("earnings of %s of supplier %q are held, which is %s more than its balance and stake: cancel the withdrawal, and request less",
 		money(int64(held), JOULE), l.supplierName(id), money(int64(lacking), JOULE))

@@ -164,7 +164,7 @@ func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) {
 		h.Unconverted -= part.Charged
 		h.Amount = NJ(addSat(int64(h.Amount), int64(part.Amount)))
 		h.Dollars = plus(h.Dollars, part.Dollars)
-		h.Periods.include(part.Periods)
+		h.Periods.end = max(h.Periods.end, part.Periods.end)
 	}
 }
 
@@ -198,6 +198,9 @@ func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	last := after[len(after)-1]
 	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
 	earned.Reason, earned.Until = last.reason, last.until
+	if l.follows(RevisionClaims) {
+		earned.Periods = cmp.Or(le.Periods, onlyPeriod(l.suppliers.get(int(earned.Supplier)).recent.number))
+	}
 	l.earningsHolds.add(earned.cut(atRisk))
 }
 
@@ -407,9 +410,18 @@ func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
 func (l *Ledger) takeFromHolds(le *LeaseRow, taken NJ) {
 	supplier, charged := l.supplierOf(le.supplier), le.chargeFor(taken)
 	holds := l.holdsFrom(l.now, le.Customer)
+	var ofItsPeriod NUSD
+	for _, h := range holds {
+		if h.Supplier == supplier && h.Periods.first == le.Periods.first {
+			ofItsPeriod += h.Charged - h.Unconverted
+		}
+	}
+	mayHaveLease := func(h EarningsHold) bool {
+		return h.Supplier == supplier && (h.Periods.first == le.Periods.first || ofItsPeriod < charged-claimRounding)
+	}
 	left := EarningsHold{Amount: -taken, Dollars: -le.claimFor(taken).Dollars}
 	for i, h := range slices.Backward(holds) {
-		if h.Supplier != supplier {
+		if !mayHaveLease(h) {
 			continue
 		}
 		released := min(charged, h.Charged-h.Unconverted)
@@ -425,7 +437,7 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken NJ) {
 	}
 	var kept earningsHolds
 	for _, h := range holds {
-		if h.Supplier == supplier {
+		if mayHaveLease(h) {
 			part := left.cut(h.Charged - h.Unconverted)
 			h.Amount, h.Dollars = part.Amount, part.Dollars
 		}

@@ -25,10 +25,12 @@ type trader struct {
 
 const tradersStake = 100_000
 
-func newTrader(t fataler) *trader {
+func newTrader(t fataler) *trader { return newTraderAt(t, ledger.RevisionLast) }
+
+func newTraderAt(t fataler, revision ledger.Revision) *trader {
 	s := &trader{seller: &seller{bench: newBench(t, ledger.USD, ledger.Prices{Base: 60 * usd})},
 		fines: map[int]ledger.FineID{}, withdrawals: map[int]ledger.WithdrawalID{}, refusals: map[int]bool{}}
-	s.must(ledger.RevisionLast.Command())
+	s.must(revision.Command())
 	s.must(&ledger.Mint{Amount: 1_000_000 * joule, Ref: "m"})
 	s.must(&ledger.SetPolicy{FeePPM: 20_000, SliceMs: 60_000})
 	s.must(&ledger.SetDollarPayouts{On: true})
