@@ -108,18 +108,31 @@ func (c *Client) Readmit(ctx context.Context, node string) error {
 // Drain starts a drain of a host's nodes with a deadline, and returns how many. The machine
 // must be alive (see Evict).
 func (c *Client) Drain(ctx context.Context, host string, deadline time.Duration) (nodes int, err error) {
-	return c.drain(ctx, host, &api.DrainOptions{DrainSpec: &api.DrainSpec{Deadline: deadline},
-		Meta: map[string]string{"message": "joule host drain"}})
+	opts := &api.DrainOptions{DrainSpec: &api.DrainSpec{Deadline: deadline}, Meta: map[string]string{"message": "joule host drain"}}
+	return c.changeNodes(ctx, host, func(ctx context.Context, node string) error {
+		_, err := c.api.Nodes().UpdateDrainOpts(node, opts, (&api.WriteOptions{}).WithContext(ctx))
+		return err
+	})
 }
 
 // Undrain cancels the drain of a host's nodes and makes them eligible.
 func (c *Client) Undrain(ctx context.Context, host string) (nodes int, err error) {
-	return c.drain(ctx, host, &api.DrainOptions{MarkEligible: true})
+	return c.changeNodes(ctx, host, c.endDrain)
 }
 
-func (c *Client) drain(ctx context.Context, host string, opts *api.DrainOptions) (nodes int, err error) {
+// endDrain makes a node eligible in a call of its own, because only that call makes Nomad place the jobs that wait (rule R4).
+func (c *Client) endDrain(ctx context.Context, node string) error {
+	options := (&api.WriteOptions{}).WithContext(ctx)
+	if _, err := c.api.Nodes().UpdateDrainOpts(node, &api.DrainOptions{}, options); err != nil {
+		return err
+	}
+	_, err := c.api.Nodes().ToggleEligibility(node, true, options)
+	return err
+}
+
+func (c *Client) changeNodes(ctx context.Context, host string, change func(ctx context.Context, node string) error) (nodes int, err error) {
 	err = c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error {
-		_, err := c.api.Nodes().UpdateDrainOpts(n.ID, opts, (&api.WriteOptions{}).WithContext(ctx))
+		err := change(ctx, n.ID)
 		if err == nil {
 			nodes++
 		}

@@ -113,15 +113,16 @@ func TestNodeRefusals(t *testing.T) {
 func TestDrain(t *testing.T) {
 	c, calls := nodesOf(t, http.StatusOK, "{}", stub("n1", "eligible", nil))
 	for name, tc := range map[string]struct {
-		do   func() (int, error)
-		want string
+		do    func() (int, error)
+		want  string
+		calls int
 	}{
-		"drain":  {func() (int, error) { return c.Drain(t.Context(), "h1", time.Minute) }, `"Deadline":60000000000`},
-		"cancel": {func() (int, error) { return c.Undrain(t.Context(), "h1") }, `"DrainSpec":null,"MarkEligible":true`},
+		"drain":  {func() (int, error) { return c.Drain(t.Context(), "h1", time.Minute) }, `"Deadline":60000000000`, 1},
+		"cancel": {func() (int, error) { return c.Undrain(t.Context(), "h1") }, `"DrainSpec":null,"MarkEligible":false`, 2},
 	} {
 		*calls = nil
 		n, err := tc.do()
-		if err != nil || n != 1 || len(*calls) != 1 || !strings.HasPrefix((*calls)[0], "PUT /v1/node/n1/drain ") || !strings.Contains((*calls)[0], tc.want) {
+		if err != nil || n != 1 || len(*calls) != tc.calls || !strings.HasPrefix((*calls)[0], "PUT /v1/node/n1/drain ") || !strings.Contains((*calls)[0], tc.want) {
 			t.Errorf("%s: got %d, %v with the calls %q, want %s", name, n, err, *calls, tc.want)
 		}
 	}

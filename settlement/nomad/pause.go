@@ -69,7 +69,7 @@ func (c *Client) EndVacate(ctx context.Context, host, id string) error {
 		if vacatedBy(n) != id {
 			continue
 		}
-		if _, err := c.api.Nodes().UpdateDrainOpts(n.ID, &api.DrainOptions{MarkEligible: true}, (&api.WriteOptions{}).WithContext(ctx)); err != nil {
+		if err := c.endDrain(ctx, n.ID); err != nil {
 			return callError(err, "node "+n.ID)
 		}
 	}

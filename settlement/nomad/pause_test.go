@@ -27,7 +27,7 @@ func TestPauseLeavesOperatorsDrainsAlone(t *testing.T) {
 		c, calls := nodesOf(t, http.StatusOK, "{}", tt.node)
 		err, endErr := c.Vacate(t.Context(), "h1", "now"), c.EndVacate(t.Context(), "h1", "now")
 		all := strings.Join(*calls, "\n")
-		if err != nil || endErr != nil || len(*calls) != 1 || strings.Contains(all, vacateKey) != tt.marks || strings.Contains(all, `"MarkEligible":true`) != tt.reopens {
+		if err != nil || endErr != nil || strings.Count(all, "/drain ") != 1 || strings.Contains(all, vacateKey) != tt.marks || strings.Contains(all, `"Eligibility":"eligible"`) != tt.reopens {
 			t.Errorf("%s: got %v, %v with the calls %s", tt.node.ID, err, endErr, all)
 		}
 	}

@@ -1,6 +1,7 @@
 package hostfront
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 
@@ -64,5 +65,36 @@ func testUnfinishedRuns(t *testing.T, c *cluster) {
 		} else {
 			await("dead", 1)
 		}
+	}
+}
+
+// testEndedDrains checks rule R4 against Nomad's scheduler: a job that waits gets the host whose drain or pause has ended.
+func testEndedDrains(t *testing.T, c *cluster) {
+	server := testkit.Must(nomad.NewClient(c.api.Address(), c.token))
+	for name, end := range map[string]func(host string){
+		"undrained": func(host string) { testkit.Must(server.Undrain(t.Context(), host)) },
+		"unpaused":  func(host string) { testkit.NoError(t, server.EndVacate(t.Context(), host, "id")) },
+	} {
+		c.addHost(t, name)
+		testkit.NoError(t, server.Vacate(t.Context(), name, "id"))
+		job := api.NewBatchJob(name, name, "global", 50).AddDatacenter("dc1").Constrain(api.NewConstraint("${attr.driver.joule.host}", "=", name))
+		job.AddTaskGroup(api.NewTaskGroup("run", 1).AddTask(api.NewTask("main", "joule")))
+		registered, _, err := c.api.Jobs().Register(job, nil)
+		testkit.NoError(t, err)
+		testkit.Eventually(t, nomadtest.Wait, "a blocked evaluation", func() error {
+			evaluation, _, err := c.api.Evaluations().Info(registered.EvalID, nil)
+			if err == nil && evaluation.BlockedEval == "" {
+				return fmt.Errorf("the evaluation is %s", evaluation.Status)
+			}
+			return err
+		})
+		end(name)
+		testkit.Eventually(t, nomadtest.Wait, name, func() error {
+			allocs, _, err := c.api.Jobs().Allocations(name, true, nil)
+			if len(allocs) == 0 {
+				return errors.Join(errors.New("the job has no allocation"), err)
+			}
+			return nil
+		})
 	}
 }
