@@ -102,6 +102,7 @@ func (a *attempt) saveWhileRunning(ctx context.Context) {
 	answer, refused, err := a.saveCheckpoint(ctx, batchinit.SaveRequest{})
 	switch {
 	case ctx.Err() != nil:
+	case err != nil && a.hasCommandEnded(ctx): // its end has broken the copy off, and the last copy follows
 	case err != nil:
 		a.printStatus("%s: no new checkpoint was saved: %v", a.name, err)
 	case answer.Skipped != "":

@@ -248,7 +248,10 @@ func (f *follower) checkWait() error {
 // printPlacementFailure prints why Nomad finds no host. It gives up on a run that has never started, and has no host left to try.
 func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) error {
 	if why := runjudge.QueueReason(job.Meta[runjudge.QueuedMeta]); why != "" {
-		f.printStatus("%s waits: %s", f.name, why)
+		const emptyQueueWait = 3 * time.Second // every writer passes through the queue
+		if time.Since(f.waitingSince) > emptyQueueWait {
+			f.printStatus("%s waits: %s", f.name, why)
+		}
 		return nil
 	}
 	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.queryOptions(ctx))

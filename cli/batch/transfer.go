@@ -124,8 +124,7 @@ func (f flushingWriter) Write(p []byte) (int, error) {
 // awaitCommand returns when the command has ended, and saves its checkpoints until then.
 func (a *attempt) awaitCommand(ctx context.Context) {
 	for last := time.Now(); pause(ctx, pollEvery); {
-		files, _ := a.list(ctx, taskName+"/local") // the follower notices a host that is gone
-		if slices.ContainsFunc(files, func(f api.AllocFileInfo) bool { return f.Name == batchinit.EndedFile }) {
+		if a.hasCommandEnded(ctx) {
 			return
 		}
 		if isLocal(a.spec.Checkpoint) && time.Since(last) >= a.spec.CheckpointEvery {
@@ -133,6 +132,11 @@ func (a *attempt) awaitCommand(ctx context.Context) {
 			last = time.Now()
 		}
 	}
+}
+
+func (a *attempt) hasCommandEnded(ctx context.Context) bool {
+	files, _ := a.list(ctx, taskName+"/local") // the follower notices a host that is gone
+	return slices.ContainsFunc(files, func(f api.AllocFileInfo) bool { return f.Name == batchinit.EndedFile })
 }
 
 // fetchResults fetches the last checkpoint and the results. The copy of both directories comes first, since a stopped task has

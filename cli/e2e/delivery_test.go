@@ -22,6 +22,9 @@ func TestAnAttachedRunsFilesComeThroughTheRegion(t *testing.T) {
 	c.hasFile(c.dir+"/results/log", "1\ntorn\n")
 	c.inDir(c.dir, 0, "", run("step-3", "cat /checkpoint/log /out/log /steps/log >/out/found", "--volume", "steps:/steps")...)
 	c.hasFile(c.dir+"/results/found", "1\n1\n1\n")
+	c.inDir(c.dir, 0, "", run("step-4", note+"note 4", "--volume", "steps:/steps", "--detach")...)
+	c.soonSees("succeeded", "runs", "step-4")
+	c.inDir(c.dir, 0, "lacks an earlier run's last checkpoint", run("step-5", ":", "--volume", "steps:/steps")...)
 	c.types(0, "", "volume", "remove", "steps", "--yes")
 
 	// The command gives the client up in the init's place, which would take two minutes.

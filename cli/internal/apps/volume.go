@@ -188,7 +188,7 @@ func listVolumes(vs *volumes, m volume.Mount) error {
 }
 
 func putVolume(vs *volumes, m volume.Mount) error {
-	skip, err := chooseFiles(vs.in, "DIR", vs.in.Arg(1), false)
+	skip, err := chooseFiles(vs.in, "volume put", vs.in.Arg(1), false)
 	if err != nil {
 		return err
 	}

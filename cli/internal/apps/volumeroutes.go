@@ -58,6 +58,9 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 	if err != nil {
 		return nil, err
 	}
+	if writesVolumes && d.Checkpoint != "" {
+		vs.warnOfUnfetched(d.Checkpoint)
+	}
 	for flag, dir := range map[string]string{bucket.Out: d.Out, bucket.Checkpoint: d.Checkpoint} {
 		if dir == "" || o.Detach {
 			continue
@@ -74,6 +77,23 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 		run.hasSucceeded, run.mustHaveFiles = hasSucceeded, hasSucceeded
 		return vs.fetchDirs(run, d.Out)
 	}, nil
+}
+
+// warnOfUnfetched tells of an earlier run's checkpoint that a local directory hasn't got. It doesn't refuse the new run,
+// because a sweep's runs may all start from one directory.
+func (vs *volumes) warnOfUnfetched(checkpoint string) {
+	dir, _ := filepath.Abs(checkpoint)
+	all, _ := vs.list("") // the next step reports an error
+	for _, v := range all.GetVolumes() {
+		if !strings.HasPrefix(v.Name, volume.ResultsPrefix) || len(v.Snapshots) == 0 {
+			continue
+		}
+		newest, d := v.Snapshots[0], recall(vs.in, v.Name)
+		if d.Checkpoint == dir && newest.LeaseId != 0 && !newest.Salvaged && d.Fetched != newest.Id {
+			vs.in.Hint("--checkpoint lacks an earlier run's last checkpoint, so it may be older than the volumes: `joule wait` fetches that, and `joule retry` resumes from it")
+			return
+		}
+	}
 }
 
 // prepareResume gives a checkpoint in the customer's bucket a second copy beside the volumes. It may take only a small

@@ -240,7 +240,9 @@ func (r *Run) store(ctx context.Context) error {
 		outErr = fmt.Errorf("--out: %w", outErr)
 	}
 	err := errors.Join(volumesErr, checkpointErr, outErr, clientErr)
-	if err == nil && isDelivered {
+	// A task that is replaced may no longer write --out, but its successor finds /out beside the checkpoint.
+	hasMovedWhole := r.Stopping() && volumesErr == nil && checkpointErr == nil && r.state.Slot != "" && r.reporter.current().Note == ""
+	if err == nil && isDelivered || hasMovedWhole {
 		r.reporter.complete(ctx, ended)
 	}
 	return err

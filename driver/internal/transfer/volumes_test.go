@@ -61,3 +61,23 @@ func TestB3_AnAttachedInputNeedsNoBucket(t *testing.T) {
 		})
 	}
 }
+
+func TestR3_AMovedTaskReportsALossOnlyIfItHasOne(t *testing.T) {
+	for _, hasCheckpoint := range []bool{true, false} {
+		inWorld(t, "", func(w *world) {
+			w.runID, w.config = "run", batchinit.Config{BucketOut: true, CheckpointEvery: time.Hour}
+			w.command = func() {
+				w.write("out/log", []byte("1"))
+				if hasCheckpoint {
+					w.write("checkpoint/step", []byte("1"))
+				}
+				w.stopping.Store(true)
+				w.grant.Replaced = true
+			}
+			w.hostd().Do(w.t.Context())
+			if got := w.report.Load(); got.Complete != hasCheckpoint {
+				w.t.Errorf("with a checkpoint: %v; got %v", hasCheckpoint, got)
+			}
+		})
+	}
+}
