@@ -35,7 +35,6 @@ func (r *rig) smallDisk(size string) {
 }
 
 func TestR2_RealCacheOfATaskThatFilledItsDiskIsDiscarded(t *testing.T) {
-	t.Parallel()
 	r := newImageRig(t, "")
 	req := r.imageTask(1, r.push("app:1", v1.Config{Entrypoint: []string{"/bin/escape"}}, nil), "fill", "/cache/model", "30")
 	req.DiskLimit, req.JobNamespace, req.Env = 20, "acme", map[string]string{batchinit.ConfigVariable: `{"volumes": "models:/cache:cache"}`}
