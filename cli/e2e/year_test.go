@@ -3,6 +3,7 @@ package e2e
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -59,8 +60,16 @@ func startWithBucket(t *testing.T, cfg devcluster.Config, isolation string) *cus
 			_ = destroy.Run() // it may not exist
 		}
 	})
+	certificateFile := cmp.Or(database.TaskLogs(f.dir, "bucket.stdout.0")...)
+	eventually(t, nomadWait, "the bucket's certificate", func() error { // Nomad writes a task's output every 100 ms
+		text, err := os.ReadFile(certificateFile)
+		if err == nil && !strings.Contains(string(text), "END CERTIFICATE") {
+			return fmt.Errorf("its log has only %q", text)
+		}
+		return err
+	})
 	c.env = append(c.env, "JOULE_BUCKET=https://s3.bucket.internal/backups", "AWS_ACCESS_KEY_ID=key", "AWS_SECRET_ACCESS_KEY=secret",
-		"AWS_CA_BUNDLE="+cmp.Or(database.TaskLogs(f.dir, "bucket.stdout.0")...))
+		"AWS_CA_BUNDLE="+certificateFile)
 	return c
 }
 
