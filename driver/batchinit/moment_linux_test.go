@@ -79,7 +79,9 @@ func (r *rig) writeNoise(name string, size int64) {
 func TestR1_OnePauseTakesARealCommandsFiles(t *testing.T) {
 	r := newRig(t)
 	testkit.NoError(t, os.MkdirAll(r.Root+workDir, 0o755))
-	r.start(`while :; do echo >>.` + workDir + `/log; echo >>out/log; echo >>checkpoint/log; done &`)
+	// The first round ends before start returns. The loop may not have begun by then.
+	round := "echo >>." + workDir + "/log; echo >>out/log; echo >>checkpoint/log"
+	r.start(round + "; while :; do " + round + "; done &")
 	files, _, err := r.snapshots(func() {})
 	work, out, checkpoint := len(files["log"]), len(files["out/log"]), len(files["checkpoint/log"])
 	if err != nil || checkpoint == 0 || !slices.IsSorted([]int{checkpoint, out, work, checkpoint + 1}) {
