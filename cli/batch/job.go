@@ -67,8 +67,7 @@ type Spec struct {
 	Mounts     volume.Mounts // an Input mount beside In has the same files, which older hosts get from this machine
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
-	ResumeVolume, RescueVolume string // as in batchinit.Config
-	ResumeBytesMax             int64  // as in batchinit.Config
+	RescueVolume string // as in batchinit.Config
 	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
 	FetchRescued func(job, alloc string, checkpointNames []string) error
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
@@ -168,10 +167,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 func (s *Spec) addInit(job *api.Job, task *api.Task) {
 	config := batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit,
 		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out), Volumes: s.Mounts.String(), ClientHasInput: s.hasInputSnapshot(),
-		ResumeVolume: s.ResumeVolume, ResumeBytesMax: s.ResumeBytesMax, RescueVolume: s.RescueVolume}
-	if s.ResumeVolume != "" {
-		job.SetMeta(volume.Meta, config.Volumes+","+s.ResumeVolume)
-	}
+		RescueVolume: s.RescueVolume}
 	if s.RescueVolume != "" {
 		job.SetMeta(volume.RescueMeta, s.RescueVolume)
 	}

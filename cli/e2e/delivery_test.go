@@ -29,22 +29,39 @@ func TestAnAttachedRunsFilesComeThroughTheRegion(t *testing.T) {
 
 	// The command gives the client up in the init's place, which would take two minutes.
 	const request = "; " + batchinit.Program + " " + batchinit.Flag + " "
-	client := c.command(run("asleep", "echo begun; until [ -e /tmp/go ]; do sleep 0.1; done; echo 2 >/out/late; echo 2 >/checkpoint/log; export "+
-		batchinit.ConfigVariable+"={}"+request+batchinit.NotFetched+request+batchinit.Release)...)
-	var said bytes.Buffer
-	client.Dir, client.Stderr, client.Env = c.dir, &said, append(slices.Clone(client.Env), "XDG_CACHE_HOME="+c.dir+"/.cache")
-	output, err := client.StdoutPipe()
-	succeed(t, err, client.Start())
-	_, err = output.Read(make([]byte, 100))
-	succeed(t, err, client.Process.Signal(syscall.SIGSTOP))
+	wake := c.fallAsleep(run("asleep", "echo begun; until [ -e /tmp/go ]; do sleep 0.1; done; echo 2 >/out/late; echo 2 >/checkpoint/log; export "+
+		batchinit.ConfigVariable+"={}"+request+batchinit.NotFetched+request+batchinit.Release))
 	c.types(0, "", "exec", "asleep", "--", "sh", "-c", ": >/tmp/go")
 	elsewhere := t.TempDir()
 	c.inDir(elsewhere, 0, "/out is in results", "wait", "asleep")
 	c.hasFile(elsewhere+"/results/late", "2\n")
-	succeed(t, client.Process.Signal(syscall.SIGCONT))
-	if err := client.Wait(); err != nil {
-		t.Errorf("the client that slept: %v: %s", err, &said)
-	}
+	wake(0)
 	c.hasFile(c.dir+"/results/late", "2\n")
 	c.hasFile(c.dir+"/state/log", "2\n")
+
+	wake = c.fallAsleep(run("stopped-asleep", "echo 3 >/out/late; echo begun; exec sleep 3600"))
+	c.types(0, "", "stop", "stopped-asleep")
+	elsewhere = t.TempDir()
+	c.inDir(elsewhere, 125, "/out is in results", "wait", "stopped-asleep")
+	c.hasFile(elsewhere+"/results/late", "3\n")
+	wake(125)
+	c.hasFile(c.dir+"/results/late", "3\n")
+}
+
+// fallAsleep starts joule, and suspends it at its first output. wake resumes it, and checks its exit code.
+func (c *customer) fallAsleep(args []string) (wake func(exit int)) {
+	client := c.command(args...)
+	var said bytes.Buffer
+	client.Dir, client.Stderr, client.Env = c.dir, &said, append(slices.Clone(client.Env), "XDG_CACHE_HOME="+c.dir+"/.cache")
+	output, err := client.StdoutPipe()
+	succeed(c.T, err, client.Start())
+	c.Cleanup(func() { _ = client.Process.Kill() })
+	_, err = output.Read(make([]byte, 100))
+	succeed(c.T, err, client.Process.Signal(syscall.SIGSTOP))
+	return func(exit int) {
+		succeed(c.T, client.Process.Signal(syscall.SIGCONT))
+		if err := client.Wait(); client.ProcessState.ExitCode() != exit {
+			c.Errorf("the client that slept: %v, want exit code %d: %s", err, exit, &said)
+		}
+	}
 }

@@ -3,13 +3,22 @@ package batchinit
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 )
 
 // The init's waits for an attached `joule run`.
 
-// fetchedFile appears when the client is done or gone, and says whether it has the results.
-const fetchedFile = ".joule-fetched"
+const (
+	// fetchedFile appears when the client is done or gone, and says whether it has the results.
+	fetchedFile = ".joule-fetched"
+	// progressFile has the time at which a request has last moved bytes.
+	progressFile = ".joule-progress"
+	// clientIdleMin is how long a client must fetch nothing to count as idle. A stopped task may have only 5 s in all.
+	clientIdleMin = 2 * time.Second
+	// lastReportWait is how long a task whose client has all its files waits for hostd to tell the run's record.
+	lastReportWait = 10 * time.Second
+)
 
 // awaitStart waits for the client's files, if the task needs any. hostd has loaded its part by now.
 func (f Files) awaitStart(c Config, control *listener) error {
@@ -37,12 +46,32 @@ func (f Files) awaitRelease(control *listener) error {
 	return f.writeJSON(fetchedFile, len(control.notFetched) == 0)
 }
 
-// awaitFetch answers the request of that name. awaitRelease has a time limit, so it needs none.
-func (f Files) awaitFetch() (isFetched bool) {
+// awaitFetch answers the request of that name.
+func (f Files) awaitFetch() string {
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
+	began := time.Now()
+	var progressed time.Time
+	var isFetched bool
 	for !f.readJSON(fetchedFile, &isFetched) {
+		f.readJSON(progressFile, &progressed)
+		if min(time.Since(began), time.Since(progressed)) >= clientIdleMin {
+			return "idle"
+		}
 		<-poll.C
 	}
-	return isFetched
+	return strconv.FormatBool(isFetched)
+}
+
+// awaitStored waits for hostd, and reports whether all files are stored. If the client has them all, the task doesn't
+// depend on hostd, which may be down or of release 0.6.
+func (f Files) awaitStored(c Config, control *listener) bool {
+	var isFetched bool
+	f.readJSON(fetchedFile, &isFetched)
+	c.RescueVolume = ""
+	if !isFetched || c.StoresInBucket() {
+		return control.awaitHost(control.stored)
+	}
+	control.await(control.stored, lastReportWait)
+	return true
 }

@@ -1,8 +1,13 @@
 package batchinit
 
 import (
+	"io"
+	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func messageIf(isSent bool) chan struct{} {
@@ -33,8 +38,44 @@ func TestResultsCountAsFetchedOnlyOnTheClientsWord(t *testing.T) {
 		for _, c := range []struct{ releases, hasFailed, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
 			f := Files{TaskDir: t.TempDir()}
 			_ = f.awaitRelease(&listener{release: messageIf(c.releases), notFetched: messageIf(c.hasFailed)})
-			if got := f.awaitFetch(); got != c.want {
-				t.Errorf("%+v: got %t", c, got)
+			if got := f.awaitFetch(); got != strconv.FormatBool(c.want) {
+				t.Errorf("%+v: got %s", c, got)
+			}
+		}
+	})
+}
+
+func TestR3_AClientIsIdleOnlyWhileItFetchesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := Files{TaskDir: t.TempDir()}
+		go func() {
+			reporter := &progressReporter{control: io.Discard, files: f}
+			for range 100 {
+				testkit.Must(reporter.Write(nil))
+				time.Sleep(100 * time.Millisecond)
+			}
+		}()
+		began := time.Now()
+		got := f.awaitFetch()
+		if waited := time.Since(began); got != "idle" || waited < 10*time.Second || waited > 10*time.Second+clientIdleMin {
+			t.Errorf("got %q after %v", got, waited)
+		}
+	})
+}
+
+func TestATaskWhoseClientHasAllFilesNeedsNoHostd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			isFetched bool
+			volumes   string
+			waits     time.Duration
+		}{{true, "", lastReportWait}, {false, "", hostIdleTimeout}, {true, "work:/work", hostIdleTimeout}} {
+			f := Files{TaskDir: t.TempDir()}
+			testkit.NoError(t, f.writeJSON(fetchedFile, c.isFetched))
+			began := time.Now()
+			isStored := f.awaitStored(Config{RescueVolume: "run.1:/out:results", Volumes: c.volumes}, &listener{})
+			if time.Since(began) != c.waits || isStored != (c.waits == lastReportWait) {
+				t.Errorf("%+v: got %t after %v", c, isStored, time.Since(began))
 			}
 		}
 	})

@@ -61,15 +61,23 @@ const (
 	SaveVolume    = "save-volume"
 )
 
-// SaveVolumes is SaveVolume for a list of VolumeRequests, at one moment. A volume.Outcome ends its output. Inits of
+// SaveVolumes is SaveVolume for a MomentRequest. A volume.Outcome follows the volumes in its output. Inits of
 // release 0.6 don't know it.
 const SaveVolumes = "save-volumes"
+
+// MomentRequest names what one pause takes.
+type MomentRequest struct {
+	Volumes []VolumeRequest
+	// Archives is for a checkpoint in the customer's bucket. Save's output then follows the volume.Outcome, unless
+	// the moment was skipped or the command has ended.
+	Archives *SaveRequest
+}
 
 // The verbs of hosts with driver.joule.input_fallback.
 const (
 	WantInput  = "want-input"  // from hostd, before Loaded: the client must send /in
 	NotFetched = "not-fetched" // from the client, before Release: it lacks some of the results
-	AwaitFetch = "await-fetch" // wait for the client, and print "true" if it has fetched the results
+	AwaitFetch = "await-fetch" // print "true" if the client has the results, "false" if it is given up, or "idle" after 2 s without progress
 )
 
 // VolumeRequest names a volume of the task.
@@ -77,8 +85,6 @@ type VolumeRequest struct {
 	Mount     volume.Mount
 	IsCurrent bool // the bucket has what the last request restored or saved
 	HasEnded  bool // the command has
-	// BytesMax bounds /checkpoint and /out together. Above it, the snapshot is empty. 0: no bound.
-	BytesMax int64 `json:",omitempty"`
 }
 
 // The verbs for `joule ssh` and `joule forward`. They work in every task that has an image, also without ConfigVariable.
@@ -120,11 +126,9 @@ type Config struct {
 	// ClientHasInput says that `joule run` can send the files of the volume at /in, if the bucket fails.
 	ClientHasInput bool `json:"client_has_input,omitempty"`
 
-	// Hosts of release 0.6 ignore these two mounts of the mode volume.Results. The job's metadata names them too.
-	ResumeVolume string `json:"resume_volume,omitempty"` // has a checkpoint from a bucket, at the same moment as the writable volumes
-	RescueVolume string `json:"rescue_volume,omitempty"` // gets the results that `joule run` hasn't fetched
-	// ResumeBytesMax is the BytesMax of ResumeVolume, which must not fill the customer's quota.
-	ResumeBytesMax int64 `json:"resume_bytes_max,omitempty"`
+	// RescueVolume is a mount of the mode volume.Results, for the results that `joule run` hasn't fetched. The job's
+	// metadata names it too. Hosts of release 0.6 ignore it.
+	RescueVolume string `json:"rescue_volume,omitempty"`
 }
 
 // Mounts returns the task's volumes and caches. hostd starts no task whose list is malformed.

@@ -82,7 +82,7 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 	if c.AwaitRelease { // first, because hostd's last checkpoint may wait for it
 		err = errors.Join(err, taskFiles().awaitRelease(control))
 	}
-	if c.StoresInBucket() && !control.awaitHost(control.stored) {
+	if c.StoresInBucket() && !taskFiles().awaitStored(c, control) {
 		err = errors.Join(err, fmt.Errorf("the command ended with exit code %d, but its files in the bucket are incomplete", exit))
 		exit = ExitIncomplete
 	}

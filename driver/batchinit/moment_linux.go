@@ -33,6 +33,8 @@ type moment struct {
 	mapped        mappings
 	volumes       []*savedVolume
 	hasCheckpoint bool
+	request       MomentRequest
+	archives      captured
 }
 
 // savedVolume is one volume of a moment.
@@ -45,15 +47,11 @@ type savedVolume struct {
 
 // SaveVolumes answers the request of that name.
 func (f Files) SaveVolumes(argument string, in io.Reader, out io.Writer) error {
-	var requests []VolumeRequest
-	if err := json.Unmarshal([]byte(argument), &requests); err != nil {
+	var request MomentRequest
+	if err := json.Unmarshal([]byte(argument), &request); err != nil {
 		return err
 	}
-	outcome, err := f.saveMoment(requests, in, out)
-	if err != nil {
-		return err
-	}
-	return outcome.Write(out)
+	return f.saveMoment(request, in, out, func(outcome volume.Outcome) error { return outcome.Write(out) })
 }
 
 // SaveVolume answers the request of that name, which hostd made up to release 0.6. If the files aren't fit for a snapshot, it says why.
@@ -65,8 +63,11 @@ func (f Files) SaveVolume(argument string, in io.Reader, out io.Writer) (skipped
 	if f.whyTorn() != "" && hasCheckpoint(request.Mount) && f.readHistory().hasCheckpoint() {
 		out = io.Discard // that hostd would make a salvaged snapshot the newest
 	}
-	outcome, err := f.saveMoment([]VolumeRequest{request}, in, out)
-	return cmp.Or(outcome.Skipped, outcome.Torn), err
+	err := f.saveMoment(MomentRequest{Volumes: []VolumeRequest{request}}, in, out, func(outcome volume.Outcome) error {
+		skipped = cmp.Or(outcome.Skipped, outcome.Torn)
+		return nil
+	})
+	return skipped, err
 }
 
 func hasCheckpoint(m volume.Mount) bool { return m.Mode == volume.Results && m.Path == CheckpointDir }
@@ -83,11 +84,6 @@ func (h *history) hasCheckpoint() bool {
 	return false
 }
 
-func (f Files) resultBytes() int64 {
-	both, _ := f.summarizeBoth(f.hasOut()) // the command may be deleting files
-	return both.checkpoint.bytes + both.out.bytes
-}
-
 // whyTorn returns why the command may have ended within a save, or "".
 func (f Files) whyTorn() string {
 	var end ending
@@ -95,10 +91,11 @@ func (f Files) whyTorn() string {
 	return end.Torn
 }
 
-func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer) (outcome volume.Outcome, _ error) {
+// saveMoment sends the volumes, calls report, and sends the archives.
+func (f Files) saveMoment(request MomentRequest, in io.Reader, out io.Writer, report func(volume.Outcome) error) error {
 	lock, err := os.Create(filepath.Join(f.TaskDir, savingFile))
 	if err != nil {
-		return outcome, err
+		return err
 	}
 	defer func() { _ = lock.Close() }()
 	looks := time.NewTicker(lookEvery)
@@ -107,24 +104,44 @@ func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer)
 		<-looks.C
 	}
 
-	m := &moment{Files: f, out: out, history: f.readHistory(), mapped: f.findMappings()}
-	for _, request := range requests {
-		v := &savedVolume{workingCopy: f.workingCopyOf(request.Mount, &m.mapped)}
-		if request.BytesMax > 0 && f.resultBytes() > request.BytesMax {
-			v.Skip = func(string) bool { return true }
-		}
-		v.upload, err = v.BeginUpload(in, out)
+	m := &moment{Files: f, out: out, history: f.readHistory(), mapped: f.findMappings(), request: request}
+	defer m.archives.close()
+	if request.Archives != nil {
+		m.hasCheckpoint = true
+		m.archives.answer.Copy = request.Archives.Have
+	}
+	outcome, err := m.saveVolumes(in)
+	if err == nil {
+		err = report(outcome)
+	}
+	if err != nil || request.Archives == nil || outcome.Skipped != "" || m.hasEnded() {
+		return err
+	}
+	err = m.archives.send(out, *request.Archives, m.history)
+	return errors.Join(err, f.writeJSON(historyFile, m.history))
+}
+
+func (m *moment) hasEnded() bool {
+	return slices.ContainsFunc(m.request.Volumes, func(r VolumeRequest) bool { return r.HasEnded })
+}
+
+func (m *moment) saveVolumes(in io.Reader) (outcome volume.Outcome, err error) {
+	isDue := m.request.Archives != nil && m.isDue(*m.request.Archives, m.history)
+	for _, request := range m.request.Volumes {
+		v := &savedVolume{workingCopy: m.workingCopyOf(request.Mount, &m.mapped)}
+		v.upload, err = v.BeginUpload(in, m.out)
 		if err != nil {
 			return outcome, err
 		}
 		v.isUnchanged = request.IsCurrent && v.IsUnchanged()
+		isDue = isDue || !v.isUnchanged
 		m.volumes = append(m.volumes, v)
 		m.hasCheckpoint = m.hasCheckpoint || hasCheckpoint(request.Mount)
 	}
-	if !slices.ContainsFunc(m.volumes, func(v *savedVolume) bool { return !v.isUnchanged }) {
+	if !isDue {
 		return outcome, nil
 	}
-	if requests[0].HasEnded {
+	if m.hasEnded() {
 		return m.saveEnded()
 	}
 	outcome.Skipped, err = m.saveRunning()
@@ -133,7 +150,7 @@ func (f Files) saveMoment(requests []VolumeRequest, in io.Reader, out io.Writer)
 		m.history.Overwritten[overwritten.Name] = true
 		m.history.WasOverwritten = true
 	}
-	return outcome, errors.Join(err, f.writeJSON(historyFile, m.history))
+	return outcome, errors.Join(err, m.writeJSON(historyFile, m.history))
 }
 
 // saveEnded saves what the command has left, except for a checkpoint that may be half written. The other files then
@@ -204,6 +221,11 @@ func (m *moment) capture(h *holder) (skipped string, err error) {
 		v.capture, err = v.upload.Capture(func(name string, info fs.FileInfo) (io.Reader, error) { return h.hold(v.workingCopy, name, info) })
 		v.upload.Out = m.out
 		if err != nil {
+			return "", err
+		}
+	}
+	if m.request.Archives != nil {
+		if err := m.takeSnapshots(&m.archives, *m.request.Archives, m.history); err != nil {
 			return "", err
 		}
 	}

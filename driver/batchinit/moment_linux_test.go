@@ -34,7 +34,7 @@ func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func (r *rig) saveVolumes(out io.Writer) error {
 	testkit.NoError(r.t, os.MkdirAll(r.Root+workDir, 0o755))
-	argument := testkit.Must(json.Marshal([]VolumeRequest{{Mount: workMount}, {Mount: resultsMount}}))
+	argument := testkit.Must(json.Marshal(MomentRequest{Volumes: []VolumeRequest{{Mount: workMount}, {Mount: resultsMount}}}))
 	return r.SaveVolumes(string(argument), bytes.NewReader(append(volume.UploadRequest(1, nil), volume.UploadRequest(2, nil)...)), out)
 }
 

@@ -69,29 +69,35 @@ func (r Receiver) Save(ctx context.Context, request SaveRequest) (answer SaveAns
 	if err != nil {
 		return answer, err
 	}
-	err = r.Read(ctx, Save, string(argument), func(output io.Reader) error {
-		stream := bufio.NewReader(output)
-		line, err := stream.ReadSlice('\n')
-		if err != nil {
-			return err
-		}
-		if err := json.Unmarshal(line, &answer); err != nil {
-			return err
-		}
-		if answer.HasOut {
-			if err := readFramed(stream, func(archive io.Reader) error { return r.StoreOut(answer.Copy.Slot, archive) }); err != nil {
-				return err
-			}
-		}
-		if answer.HasCheckpoint {
-			return readFramed(stream, r.StoreCheckpoint)
-		}
-		return nil
+	err = r.Read(ctx, Save, string(argument), func(output io.Reader) (err error) {
+		answer, err = r.Receive(output)
+		return err
 	})
 	if IsUnknownRequest(err) {
 		return r.saveFromOlderInit(ctx, request.Have)
 	}
 	return answer, err
+}
+
+// Receive stores the archives in the output of a request.
+func (r Receiver) Receive(output io.Reader) (answer SaveAnswer, _ error) {
+	stream := bufio.NewReader(output)
+	line, err := stream.ReadSlice('\n')
+	if err != nil {
+		return answer, err
+	}
+	if err := json.Unmarshal(line, &answer); err != nil {
+		return answer, err
+	}
+	if answer.HasOut {
+		if err := readFramed(stream, func(archive io.Reader) error { return r.StoreOut(answer.Copy.Slot, archive) }); err != nil {
+			return answer, err
+		}
+	}
+	if answer.HasCheckpoint {
+		return answer, readFramed(stream, r.StoreCheckpoint)
+	}
+	return answer, nil
 }
 
 // IsUnknownRequest reports whether an init is too old for a verb. Those inits have no exit code for that.

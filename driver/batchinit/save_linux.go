@@ -116,6 +116,11 @@ func (f Files) Save(argument string, w io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	return c.send(w, request, h)
+}
+
+// send writes the answer and its archives.
+func (c *captured) send(w io.Writer, request SaveRequest, h *history) error {
 	if err := json.NewEncoder(w).Encode(c.answer); err != nil {
 		return err
 	}

@@ -110,8 +110,7 @@ func (s volumeService) TransferTaskVolume(ctx context.Context, r *joulev1.Transf
 	if err != nil {
 		return nil, invalid("meta.%s: %v", volume.Meta, err)
 	}
-	rescue, _ := volume.ParseMounts(job.Meta[volume.RescueMeta]) // a malformed one grants nothing
-	task.Mounts = append(task.Mounts, rescue...)
+	task.Rescue, _ = volume.ParseMounts(job.Meta[volume.RescueMeta]) // a malformed one grants nothing
 	return s.cfg.Volumes.Step(ctx, customer, task, &step)
 }
 

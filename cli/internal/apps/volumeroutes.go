@@ -39,11 +39,6 @@ type afterRun func(hasSucceeded bool) error
 // writable volumes (rule R1), so with those it goes through the region's bucket, as a detached run's does.
 func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) (afterRun, error) {
 	writesVolumes := o.Mounts.AnySaved()
-	if writesVolumes && bucket.IsURL(o.Checkpoint) {
-		if err := prepareResume(in, o); err != nil {
-			return nil, err
-		}
-	}
 	m, d := resultsMount(o)
 	isInRegion := o.Detach || writesVolumes && d.Checkpoint != ""
 	canBeRescued := serverAnswers && o.MemoryMiB >= volumeMemoryMiB
@@ -94,23 +89,6 @@ func (vs *volumes) warnOfUnfetched(checkpoint string) {
 			return
 		}
 	}
-}
-
-// prepareResume gives a checkpoint in the customer's bucket a second copy beside the volumes. It may take only a small
-// share of the free quota, because replaced snapshots count for some minutes.
-func prepareResume(in *frame.Invocation, o *frame.JobOptions) error {
-	const share = 32
-	vs, err := dialVolumesOfRun(in, o)
-	if err != nil {
-		return err
-	}
-	all, err := vs.list("")
-	if err != nil {
-		return err
-	}
-	o.ResumeVolume = volume.Mount{Name: newResultsName(), Path: "/" + bucket.Checkpoint, Mode: volume.Results}.String()
-	o.ResumeBytesMax = max((int64(all.QuotaBytes)-int64(all.StoredBytes))/share, 1)
-	return nil
 }
 
 // leaseOf returns the lease of a run's allocation.

@@ -49,9 +49,6 @@ func (r *Run) restoreCheckpoint(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if v := r.resumeVolume(); v != nil && v.isNewerThan(newest) { // it belongs to the volumes' snapshots (rule R1)
-		return v.download(ctx)
-	}
 	for _, archive := range newest {
 		err = r.restore(ctx, archive, savedOuts)
 		if !isDamaged(err) {
@@ -121,6 +118,9 @@ func (r *Run) restore(ctx context.Context, archive listed, savedOuts map[string]
 	if err := r.unpack(ctx, archive, batchinit.CheckpointDir); err != nil {
 		return err
 	}
+	if err := r.promoteNamedBy(ctx, archive, out); err != nil && !isDamaged(err) { // unpacking /out reports its damage
+		return err
+	}
 	r.say(ctx, "resuming from %s", archive.Key)
 	if !hasSavedOut {
 		if r.hasOut() {
@@ -141,20 +141,28 @@ func (r *Run) slotOf(ctx context.Context, archive listed) (string, error) {
 	if !r.hasOut() {
 		return "", nil
 	}
-	header := make([]byte, min(archive.Size, gzipHeaderBytes))
-	if _, err := r.s3.get(ctx, bucket.Checkpoint, archive, 0, header); err != nil {
-		return "", checkpointError(err)
-	}
-	zipped, err := gzip.NewReader(bytes.NewReader(header))
+	header, err := r.headerOf(ctx, archive)
 	if err != nil {
-		return "", dirstream.DamageError{Err: err}
+		return "", err
 	}
-	slot, run, isFinished := strings.Cut(zipped.Comment, " ")
+	slot, run, isFinished := strings.Cut(header.Comment, " ")
 	isOwn := r.ID != "" && run == r.nameInArchive() // its host was lost at the last moment
 	if isFinished && !isOwn || slot != batchinit.SlotA && slot != batchinit.SlotB {
 		return "", nil
 	}
 	return slot, nil
+}
+
+func (r *Run) headerOf(ctx context.Context, archive listed) (gzip.Header, error) {
+	begin := make([]byte, min(archive.Size, gzipHeaderBytes))
+	if _, err := r.s3.get(ctx, bucket.Checkpoint, archive, 0, begin); err != nil {
+		return gzip.Header{}, checkpointError(err)
+	}
+	zipped, err := gzip.NewReader(bytes.NewReader(begin))
+	if err != nil {
+		return gzip.Header{}, dirstream.DamageError{Err: err}
+	}
+	return zipped.Header, nil
 }
 
 // nameInArchive names the run in a gzip header, which can't hold every ID.
@@ -205,25 +213,46 @@ func (r *Run) unpack(ctx context.Context, archive listed, dir string) error {
 
 // saveCheckpoint brings the lease's archives up to date. Until an upload is complete, the bucket keeps the previous one.
 func (r *Run) saveCheckpoint(ctx context.Context, request batchinit.SaveRequest) (batchinit.SaveAnswer, error) {
+	if err := r.resolveDoubt(ctx); err != nil {
+		return batchinit.SaveAnswer{}, err
+	}
+	began := time.Now()
+	answer, err := r.receiver(ctx).Save(ctx, r.completeRequest(request))
+	if err != nil || answer.Postponed {
+		return answer, err
+	}
+	return answer, r.finishSave(ctx, answer, began)
+}
+
+// completeRequest adds what the bucket has.
+func (r *Run) completeRequest(request batchinit.SaveRequest) batchinit.SaveRequest {
 	request.Have = batchinit.Copy{Checkpoint: r.state.Checkpoint, Out: r.state.SavedOut, Slot: r.state.Slot}
 	request.WithOut = r.state.SavesOut
-	receiver := batchinit.Receiver{
+	return request
+}
+
+func (r *Run) receiver(ctx context.Context) batchinit.Receiver {
+	return batchinit.Receiver{
 		Read: r.read,
 		StoreOut: func(slot string, archive io.Reader) error {
 			return r.uploadArchive(ctx, object{bucket.SavedOut, slot}, archive)
 		},
 		StoreCheckpoint: func(archive io.Reader) error { return r.uploadArchive(ctx, ownCheckpoint, archive) },
 	}
-	began := time.Now()
-	answer, err := receiver.Save(ctx, request)
-	if err != nil {
-		return answer, err
+}
+
+// finishSave promotes the snapshots whose archives have arrived, and records what the bucket has.
+func (r *Run) finishSave(ctx context.Context, answer batchinit.SaveAnswer, began time.Time) error {
+	if err := r.promote(ctx, r.state.Staged.numbers()); err != nil {
+		return err
 	}
-	if answer.HasCheckpoint {
+	if answer.HasCheckpoint || len(r.state.Staged) > 0 {
 		r.reporter.savedAt(began)
 	}
 	r.state.Checkpoint, r.state.SavedOut, r.state.Slot = answer.Copy.Checkpoint, answer.Copy.Out, answer.Copy.Slot
-	return answer, r.save()
+	r.state.Staged = nil
+	r.state.InDoubt = false
+	return r.save()
 }
 
 func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (err error) {
@@ -237,6 +266,10 @@ func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (e
 	if err := r.save(); err != nil {
 		return err
 	}
+	archive, err = r.state.Staged.addTo(archive)
+	if err != nil {
+		return err
+	}
 	parts := multipart{ID: r.state.CheckpointUpload}
 	err = r.inParallel(ctx, func(p *presigned.Pipeline) error {
 		return r.addParts(p, o, archive, checkpointPartBytes, &parts, func() error { return nil })
@@ -244,10 +277,9 @@ func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (e
 	if err != nil {
 		return err
 	}
-	if o == ownCheckpoint && !r.state.VolumesStored { // no run may find a checkpoint that is ahead of the volumes (rule R1)
-		if err := r.saveVolumes(ctx); err != nil {
-			return err
-		}
+	r.state.InDoubt = true
+	if err := r.save(); err != nil {
+		return err
 	}
 	if err := r.s3.completeUpload(ctx, o, parts); err != nil {
 		return err

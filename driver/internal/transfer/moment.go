@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/internal/presigned"
-	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
 )
 
@@ -51,22 +50,33 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 		return saved, nil
 	}
 	var remotes []*remote.Volume
-	var requests []batchinit.VolumeRequest
+	var request batchinit.MomentRequest
 	for _, v := range volumes {
 		if err := v.prepareUpload(ctx); err != nil {
 			return saved, err
 		}
-		remotes = append(remotes, &v.Volume)
-		request := batchinit.VolumeRequest{Mount: v.mount, IsCurrent: v.isCurrent, HasEnded: hasEnded}
-		if v.isForResume() {
-			request.BytesMax = r.Config.ResumeBytesMax
+		if r.state.Checkpoint == unknownFingerprint { // a late host may still change the newest snapshots, so name all volumes
+			v.Head, v.isCurrent = nil, false
 		}
-		requests = append(requests, request)
+		remotes = append(remotes, &v.Volume)
+		request.Volumes = append(request.Volumes, batchinit.VolumeRequest{Mount: v.mount, IsCurrent: v.isCurrent, HasEnded: hasEnded})
 	}
 	began := time.Now()
-	saved, err := remote.UploadAll(ctx, remotes, r.peer(batchinit.SaveVolumes, requests))
+	var sequel remote.Sequel
+	if r.spansBuckets() && slices.Contains(r.volumes, volumes[0]) { // rescued results belong to no checkpoint
+		request.Archives = new(r.completeRequest(batchinit.SaveRequest{}))
+		sequel = func(saved remote.Saved, archives io.Reader) error {
+			r.state.Staged = stagedIn(saved)
+			if hasEnded {
+				return nil
+			}
+			return r.receiveArchives(ctx, archives, began)
+		}
+	}
+	saved, err := remote.UploadAll(ctx, remotes, r.peer(batchinit.SaveVolumes, request), sequel)
 	if batchinit.IsUnknownRequest(err) {
-		err = r.saveFromOlderInit(ctx, remotes, requests)
+		r.hasOlderInit = true
+		err = r.saveFromOlderInit(ctx, remotes, request.Volumes)
 	}
 	if err == nil && saved.Skipped != "" {
 		return saved, errors.New(saved.Skipped)
@@ -77,19 +87,10 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 			v.active = time.Time{}
 		}
 	}
-	r.reportMoment(ctx, saved, began)
-	return saved, err
-}
-
-func (r *Run) reportMoment(ctx context.Context, saved remote.Saved, began time.Time) {
-	resume := r.resumeVolume()
-	lacksCheckpoint := resume != nil && resume.Head.GetFiles() == 0
-	if len(saved.Snapshots) > 0 && !lacksCheckpoint {
+	if len(saved.Snapshots) > 0 && r.Config.CheckpointEvery == 0 {
 		r.reporter.savedAt(began)
 	}
-	if lacksCheckpoint && saved.Snapshots[resume.Name] != nil && !saved.IsSalvaged {
-		r.say(ctx, "/checkpoint and /out exceed %d MiB, so they are saved only in your bucket: after a move, the volumes may be newer than they are", r.Config.ResumeBytesMax>>20)
-	}
+	return saved, err
 }
 
 // saveFromOlderInit takes one volume after the other, from a task that release 0.6 has started.
@@ -115,15 +116,18 @@ func (r *Run) saveVolumes(ctx context.Context) error {
 			cancel()
 		}
 	}()
-	if _, err := r.saveMoment(ctx, r.savedVolumes(false), false); err != nil {
+	err := r.resolveDoubt(ctx)
+	if err == nil {
+		_, err = r.saveMoment(ctx, r.savedVolumes(false), false)
+	}
+	if err != nil {
 		return fmt.Errorf("no new snapshot was saved: %w", err)
 	}
 	return nil
 }
 
-// storeVolumes takes the last snapshots, and lets other tasks write. isStored is the part of the state that records the snapshots.
+// storeVolumes takes the last snapshots. isStored is the part of the state that records the snapshots.
 func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bool) error {
-	defer r.release(ctx, volumes)
 	if *isStored || len(volumes) == 0 {
 		return nil
 	}
@@ -138,6 +142,9 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 	if err != nil {
 		return fmt.Errorf("the last snapshot wasn't saved: %w", err)
 	}
+	if saved.IsSalvaged {
+		r.state.Staged = nil
+	}
 	if saved.Torn != "" {
 		r.reporter.note(ctx, describeSalvage(saved))
 	}
@@ -150,20 +157,10 @@ func describeSalvage(saved remote.Saved) string {
 	if !saved.IsSalvaged {
 		return "no checkpoint was saved: " + saved.Torn
 	}
-	var names []string
-	for name, snapshot := range saved.Snapshots {
-		if !volume.IsTemporary(name) {
-			names = append(names, fmt.Sprint(name, "@", snapshot.GetId()))
-		}
-	}
-	text := "the previous checkpoint stays: " + saved.Torn
-	if len(names) > 0 {
-		slices.Sort(names)
-		text += "; the volumes keep their snapshots from that checkpoint, and their later files are in " + strings.Join(names, ", ")
-	}
-	return text
+	return "the previous checkpoint stays: " + saved.Torn + stagedIn(saved).describe()
 }
 
+// release lets other tasks write.
 func (r *Run) release(ctx context.Context, volumes []*mounted) {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
@@ -172,25 +169,4 @@ func (r *Run) release(ctx context.Context, volumes []*mounted) {
 			r.Log.Info("a volume stays locked until the lease ends", "error", err)
 		}
 	}
-}
-
-// deliverToClient waits for an attached `joule run`, and reports whether it has the results or can still get them.
-// Results that it hasn't fetched go to the region's bucket (rule R3).
-func (r *Run) deliverToClient(ctx context.Context) (isDelivered bool, _ error) {
-	if !r.Config.AwaitRelease {
-		return true, nil
-	}
-	answer, err := r.ask(ctx, batchinit.AwaitFetch, "")
-	if err == nil && answer == "true" {
-		return true, nil
-	}
-	rescue := r.mountVolumes(ctx, r.Config.RescueVolume)
-	if len(rescue) == 0 {
-		return false, nil
-	}
-	if err := r.storeVolumes(ctx, rescue, &r.state.Rescued); err != nil {
-		return false, err
-	}
-	r.reporter.note(ctx, "the files that joule run didn't fetch are in volume "+rescue[0].Name)
-	return true, nil
 }

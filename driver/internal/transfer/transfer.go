@@ -60,6 +60,8 @@ type Run struct {
 	state    state
 	volumes  []*mounted
 	reporter *reporter
+
+	hasOlderInit bool // it can't take archives and volumes in one pause
 }
 
 // state is what a restarted hostd needs to go on.
@@ -74,6 +76,8 @@ type state struct {
 	Slot             string `json:"slot"`              // of its archive
 	CheckpointUpload string `json:"checkpoint_upload"` // the ID of an archive's unfinished upload
 	UploadSlot       string `json:"upload_slot"`       // of that archive; "": it is the checkpoint's
+	Staged           staged `json:"staged"`
+	InDoubt          bool   `json:"in_doubt"` // the bucket may have newer archives than these fields say
 
 	// These record last snapshots, after which the volumes may have other writers.
 	VolumesStored bool `json:"volumes_stored"`
@@ -95,7 +99,7 @@ func (r *Run) Do(ctx context.Context) {
 	defer cancel()
 	r.reporter = &reporter{run: r}
 	r.s3 = newClient(ctx, r)
-	r.volumes = r.mountVolumes(ctx, r.Config.Volumes+","+r.Config.ResumeVolume)
+	r.volumes = r.mountVolumes(ctx, r.Config.Volumes)
 	err := r.do(ctx)
 	if err == nil || ctx.Err() != nil {
 		return
@@ -141,6 +145,11 @@ func (r *Run) do(ctx context.Context) error {
 
 func (r *Run) load(ctx context.Context) error {
 	r.s3.Patience = loadPatience
+	if r.spansBuckets() {
+		if err := r.restoreBeforeVolumes(ctx); err != nil {
+			return err
+		}
+	}
 	if err := r.loadVolumes(ctx); err != nil {
 		return err
 	}
@@ -189,7 +198,8 @@ func (r *Run) awaitCommand(ctx context.Context) error {
 // saveRunning saves a running command's files. It leaves a failure to the next time.
 func (r *Run) saveRunning(ctx context.Context) error {
 	var checkpointErr, volumesErr error
-	if r.Config.CheckpointEvery > 0 {
+	isWithVolumes := r.spansBuckets() && !r.hasOlderInit
+	if r.Config.CheckpointEvery > 0 && !isWithVolumes {
 		answer, err := r.saveCheckpoint(ctx, batchinit.SaveRequest{})
 		if err == nil && answer.Skipped != "" {
 			err = errors.New(answer.Skipped)
@@ -197,11 +207,8 @@ func (r *Run) saveRunning(ctx context.Context) error {
 		if err != nil {
 			checkpointErr = fmt.Errorf("no new checkpoint was saved: %w", err)
 		}
-		if err == nil && answer.HasCheckpoint { // the volumes were saved with it
-			return nil
-		}
 	}
-	if !r.Stopping() {
+	if len(r.savedVolumes(false)) > 0 && !r.Stopping() {
 		volumesErr = r.saveVolumes(ctx)
 	}
 	return errors.Join(checkpointErr, volumesErr, r.save())
@@ -218,9 +225,15 @@ func (r *Run) store(ctx context.Context) error {
 	if isOutFirst {
 		outErr = repeat(ctx, r.storeOutput)
 	}
+	if r.spansBuckets() {
+		checkpointErr = repeat(ctx, r.resolveDoubt)
+	}
 	volumesErr := r.storeVolumes(ctx, r.savedVolumes(true), &r.state.VolumesStored)
-	if volumesErr == nil {
+	if volumesErr == nil && checkpointErr == nil {
 		postponed, checkpointErr = r.saveLastCheckpoint(ctx, batchinit.SaveRequest{ResultsNext: r.hasOut()})
+	}
+	if !postponed {
+		r.release(ctx, r.savedVolumes(true))
 	}
 	if r.Config.BucketOut && !isOutFirst {
 		outErr = repeat(ctx, r.storeOutput)
@@ -232,8 +245,12 @@ func (r *Run) store(ctx context.Context) error {
 			request.FinishedRun = r.nameInArchive()
 		}
 		_, checkpointErr = r.saveLastCheckpoint(ctx, request)
+		r.release(ctx, r.savedVolumes(true))
 	}
-	if r.Config.BucketOut && outErr == nil && volumesErr == nil {
+	if checkpointErr != nil {
+		checkpointErr = fmt.Errorf("--checkpoint: %w%s", checkpointErr, r.state.Staged.describe())
+	}
+	if r.Config.BucketOut && outErr == nil && volumesErr == nil && len(r.state.Staged) == 0 {
 		outErr = repeat(ctx, r.markComplete)
 	}
 	if outErr != nil {
@@ -258,9 +275,9 @@ func (r *Run) saveLastCheckpoint(ctx context.Context, request batchinit.SaveRequ
 		return err
 	})
 	if err != nil {
-		return false, fmt.Errorf("--checkpoint: %w", err)
+		return false, err
 	}
-	if answer.Skipped != "" {
+	if answer.Skipped != "" && r.reporter.current().Note == "" { // otherwise the volumes' last save has said it
 		r.reporter.note(ctx, "the previous checkpoint stays: "+answer.Skipped)
 	}
 	return answer.Postponed, nil

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -94,27 +93,6 @@ func (v *mounted) isOnlyOut() bool {
 	return v.mount.Mode == volume.Results && v.mount.Path == batchinit.OutDir
 }
 
-// isForResume reports whether the volume has a second copy of a checkpoint in the customer's bucket.
-func (v *mounted) isForResume() bool { return v.mount.String() == v.run.Config.ResumeVolume }
-
-// resumeVolume returns that volume, or nil.
-func (r *Run) resumeVolume() *mounted {
-	i := slices.IndexFunc(r.volumes, (*mounted).isForResume)
-	if i < 0 {
-		return nil
-	}
-	return r.volumes[i]
-}
-
-// isNewerThan reports whether the volume has a checkpoint, and no later lease has written one of the archives, which come
-// newest first. Such a lease may be another run's, or on a host of release 0.6.
-func (v *mounted) isNewerThan(archives []listed) bool {
-	if v.Head.GetFiles() == 0 {
-		return false
-	}
-	return len(archives) == 0 || archives[0].Key <= bucket.CheckpointName(time.UnixMilli(v.Head.CreatedUnixMs), v.Head.LeaseId)
-}
-
 // peer makes a request of the task's init.
 func (r *Run) peer(verb string, request any) remote.Peer {
 	argument, _ := json.Marshal(request) // plain fields can't fail
@@ -133,16 +111,12 @@ func (v *mounted) load(ctx context.Context) (err error) {
 	} else {
 		err = v.Choose(ctx, v.mount.Snapshot)
 	}
-	if err != nil || v.isOnlyOut() || v.isForResume() {
+	if err != nil || v.isOnlyOut() {
 		return err
 	}
-	return v.download(ctx)
-}
-
-func (v *mounted) download(ctx context.Context) error {
 	shown := v.run.newProgress(ctx, v.mount.Path)
 	v.Moved = shown.Add
-	err := v.restore(ctx)
+	err = v.restore(ctx)
 	v.isCurrent = err == nil && v.mount.Mode != volume.Results
 	v.run.Log.Info("volume restored", "path", v.mount.Path, "snapshot", v.Head.GetId(), "downloaded_bytes", shown.Bytes, "error", err)
 	return err

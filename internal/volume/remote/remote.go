@@ -86,6 +86,12 @@ func (v *Volume) Close(ctx context.Context) error {
 	return err
 }
 
+// Promote makes salvaged snapshots of any of a task's volumes the newest. It returns those whose volumes have changed since.
+func (v *Volume) Promote(ctx context.Context, snapshots []uint64) (superseded []string, _ error) {
+	result, err := v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_PROMOTE, Snapshots: snapshots})
+	return result.GetSuperseded(), err
+}
+
 // client returns one that works until ctx ends.
 func (v *Volume) client(ctx context.Context) *presigned.Client {
 	return presigned.NewClient(ctx, v.Link, func(ctx context.Context, requests []*joulev1.BucketRequest) (*joulev1.SignBucketRequestsResponse, error) {

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -40,13 +41,17 @@ func (v *Volume) Upload(ctx context.Context, peer Peer) error {
 			return err
 		}
 		return volume.Outcome{}.Write(out)
-	})
+	}, nil)
 	return err
 }
 
+// Sequel reads what a peer sends after its volume.Outcome, once the snapshots are committed.
+type Sequel func(saved Saved, out io.Reader) error
+
 // UploadAll is Upload for a peer that sends several volumes, and then a volume.Outcome. Their snapshots are committed as
-// one. Servers of release 0.6 commit them in the given order instead, and keep no salvaged ones.
-func UploadAll(ctx context.Context, volumes []*Volume, peer Peer) (saved Saved, _ error) {
+// one. With a sequel they are salvaged, and wait for Promote. Servers of release 0.6 commit them in the given order
+// instead, and keep no salvaged ones.
+func UploadAll(ctx context.Context, volumes []*Volume, peer Peer, sequel Sequel) (saved Saved, _ error) {
 	var request []byte
 	for _, v := range volumes {
 		if err := v.listBase(ctx); err != nil {
@@ -54,26 +59,50 @@ func UploadAll(ctx context.Context, volumes []*Volume, peer Peer) (saved Saved, 
 		}
 		request = append(request, volume.UploadRequest(v.upload, v.packs)...)
 	}
-	var parts []*sending
 	err := converse(ctx, peer, func(ctx context.Context, in io.Writer, out io.Reader) error {
 		if _, err := in.Write(request); err != nil {
 			return err
 		}
-		for _, v := range volumes {
-			parts = append(parts, &sending{Volume: v, client: v.client(ctx), sentBefore: maps.Clone(v.sent)})
+		stream := bufio.NewReaderSize(out, outcomeBytesMax)
+		changed, err := saved.send(ctx, volumes, stream)
+		if err != nil {
+			return err
 		}
-		return presigned.InParallel(ctx, volumes[0].MemoryBytes, func(p *presigned.Pipeline) error {
-			if err := addObjects(p, parts, out); err != nil {
-				return err
-			}
-			return json.NewDecoder(io.LimitReader(out, outcomeBytesMax)).Decode(&saved.Outcome)
-		})
+		awaitsPromotion := sequel != nil && volumes[0].canCommitAll
+		err = saved.add(ctx, changed, saved.IsSalvaged || awaitsPromotion)
+		if err != nil || sequel == nil || saved.Skipped != "" {
+			return err
+		}
+		return sequel(saved, stream)
 	})
-	parts = slices.DeleteFunc(parts, func(s *sending) bool { return s.manifest == "" })
-	if err != nil || len(parts) == 0 {
-		return saved, err
+	return saved, err
+}
+
+// send uploads a stream's objects, reads its Outcome, and returns the volumes that have a new manifest.
+func (saved *Saved) send(ctx context.Context, volumes []*Volume, stream *bufio.Reader) ([]*sending, error) {
+	var parts []*sending
+	for _, v := range volumes {
+		parts = append(parts, &sending{Volume: v, client: v.client(ctx), sentBefore: maps.Clone(v.sent)})
 	}
-	snapshots, err := commit(ctx, parts, saved.IsSalvaged)
+	err := presigned.InParallel(ctx, volumes[0].MemoryBytes, func(p *presigned.Pipeline) error {
+		if err := addObjects(p, parts, stream); err != nil {
+			return err
+		}
+		line, err := stream.ReadSlice('\n')
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(line, &saved.Outcome)
+	})
+	return slices.DeleteFunc(parts, func(s *sending) bool { return s.manifest == "" }), err
+}
+
+// add commits the parts, which ends their uploads.
+func (saved *Saved) add(ctx context.Context, parts []*sending, isSalvaged bool) error {
+	if len(parts) == 0 {
+		return nil
+	}
+	snapshots, err := commit(ctx, parts, isSalvaged)
 	saved.Snapshots = map[string]*joulev1.VolumeSnapshot{}
 	for i, s := range parts {
 		s.upload = 0
@@ -81,11 +110,11 @@ func UploadAll(ctx context.Context, volumes []*Volume, peer Peer) (saved Saved, 
 			continue
 		}
 		saved.Snapshots[s.Name] = snapshots[i]
-		if !saved.IsSalvaged {
+		if !isSalvaged {
 			s.Head = snapshots[i]
 		}
 	}
-	return saved, err
+	return err
 }
 
 // listBase makes sure that the remembered packs are those of Base.

@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -99,6 +98,22 @@ func TestR3_ResultsOutliveASleepingClient(t *testing.T) {
 	}
 }
 
+func TestR3_AStoppedTaskDoesNotWaitForASleepingClient(t *testing.T) {
+	for name, stopAfter := range map[string]time.Duration{"while the command runs": 10 * time.Second, "after its end": 2 * time.Minute} {
+		simulate(t, 1, func(s *simulation) {
+			s.config = batchinit.Config{AwaitRelease: true, RescueVolume: "run.1:/checkpoint:results"}
+			task := s.startTask()
+			time.Sleep(stopAfter)
+			s.standings.Store(task.lease.Lease, Leaving)
+			task.isStopping.Store(true)
+			time.AfterFunc(17*time.Second, func() { task.end(exitKilled) })
+			task.wait()
+			task.workers.Wait()
+			s.wantFiles(name, s.stored(false), task.left, "data", "work")
+		})
+	}
+}
+
 func TestR3_TheLogNamesSalvagedSnapshots(t *testing.T) {
 	simulate(t, 1, func(s *simulation) {
 		s.config.VolumesEvery = time.Second
@@ -121,10 +136,20 @@ func TestR3_TheLogNamesSalvagedSnapshots(t *testing.T) {
 
 func TestTasksAndServersOfRelease06StillSave(t *testing.T) {
 	for _, isInit := range []bool{true, false} {
-		simulate(t, 1, func(s *simulation) {
-			s.hasOlderInit, s.hasOlderServers = isInit, !isInit
-			s.startTask().wantSuccess()
-		})
+		for _, hasOwnBucket := range []bool{false, true} {
+			simulate(t, 1, func(s *simulation) {
+				s.hasOlderInit, s.hasOlderServers = isInit, !isInit
+				if hasOwnBucket {
+					s.useOwnBucket()
+				}
+				task := s.startTask()
+				time.Sleep(time.Minute)
+				if s.stored(false)[s.stepFile] == "" {
+					s.t.Error("the running command has no checkpoint")
+				}
+				task.wantSuccess()
+			})
+		}
 	}
 }
 
@@ -173,50 +198,6 @@ func TestR1_AVolumeWaitsForAnotherOnesLongUpload(t *testing.T) {
 		}
 		testkit.NoError(w.t, small.Upload(w.t.Context(), sending(w.dirWith(files{"a": "1"}))))
 	})
-}
-
-// runFor cuts the power of a new task after a time, and returns the first and the last of its steps.
-func (s *simulation) runFor(life time.Duration) (_ *simTask, first, last int) {
-	task := s.startTask()
-	time.Sleep(life)
-	task.end(exitKilled)
-	task.workers.Wait()
-	steps := slices.Sorted(maps.Keys(task.reached))
-	return task, steps[0], steps[len(steps)-1]
-}
-
-// writeOnlyCheckpoints makes the program one that leaves its other files alone.
-func (s *simulation) writeOnlyCheckpoints() {
-	for i := 1; i < len(s.steps); i++ {
-		s.steps[i], s.states[i] = s.steps[i][:1], maps.Clone(s.states[0])
-		s.steps[i][0].applyTo(s.states[i])
-	}
-}
-
-func TestR1_ANewerArchiveWinsOverItsCopyInTheRegion(t *testing.T) {
-	for name, change := range map[string]func(*batchinit.Config){
-		"a host of 0.6": func(c *batchinit.Config) { c.ResumeVolume = "" },
-		"too large":     func(c *batchinit.Config) { c.ResumeBytesMax = 1 },
-	} {
-		simulate(t, 1, func(s *simulation) {
-			s.config.VolumesEvery = time.Second
-			s.useOwnBucket()
-			s.writeOnlyCheckpoints()
-			s.steps[1] = append(s.steps[1], operation{"overwrite", "checkpoint/more", "x"})
-			for _, state := range s.states[1:] {
-				state["checkpoint/more"] = "x"
-			}
-			usual := s.config
-			_, _, old := s.runFor(15 * time.Second)
-			change(&s.config)
-			second, _, _ := s.runFor(20 * time.Second)
-			s.config = usual
-			_, first, _ := s.runFor(10 * time.Second)
-			if first <= old+1 || second.hasSaid("only in your bucket") != (name == "too large") {
-				s.t.Errorf("%s: the first host reached step %d, the third began with %d, and the second said %q", name, old, first, second.said)
-			}
-		})
-	}
 }
 
 func TestR3_ResultsForTheCustomersBucketNeedNoOtherOne(t *testing.T) {

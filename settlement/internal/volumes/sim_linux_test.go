@@ -9,6 +9,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -41,8 +42,9 @@ func TestSimulatedRuns(t *testing.T) {
 			simulate(t, seed, func(s *simulation) {
 				s.faultScale = pick(s.random, 0, 1, 2)
 				s.writeTimeMax = pick(s.random, time.Millisecond, 5*time.Second)
-				if s.random.IntN(4) == 0 {
+				if s.random.IntN(3) == 0 {
 					s.useOwnBucket()
+					s.program = newProgram(s.random, 30, pick(s.random, "checkpoint/step", "out/step"))
 				}
 				s.checksCommits = true
 				s.runToItsEnd()
@@ -72,6 +74,9 @@ type simulation struct {
 	outageKind  atomic.Int64 // its HTTP status; 0: it is silent
 	savedStep   atomic.Int64 // the most that a host has reported or resumed from
 
+	reportedStep     atomic.Int64 // the most that a host has reported before it was replaced
+	ownBucketRefuses atomic.Bool
+
 	record *joulev1.Run
 	allocs []*api.AllocationListStub
 }
@@ -81,7 +86,7 @@ func simulate(t *testing.T, seed uint64, test func(*simulation)) {
 		ctx, stop := context.WithCancel(w.t.Context())
 		s := &simulation{world: w, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), ctx: ctx, keptCopies: make(chan string, 3),
 			record: &joulev1.Run{}, writeTimeMax: time.Millisecond, restartTime: 3 * time.Second}
-		s.program = newProgram(s.random, 30)
+		s.program = newProgram(s.random, 30, "checkpoint/step")
 		s.config = batchinit.Config{Volumes: "data:/data:rw,work:/work:rw,run.1:/checkpoint:results", VolumesEvery: between(s.random, time.Second, 15*time.Second)}
 		w.put("work", files{"a": "given", "array": "0000"})
 		for range 2 {
@@ -103,7 +108,7 @@ func simulate(t *testing.T, seed uint64, test func(*simulation)) {
 // useOwnBucket makes the run one with --checkpoint s3://… and a local --out.
 func (s *simulation) useOwnBucket() {
 	s.config.Volumes = "data:/data:rw,work:/work:rw,run.2.out:/out:results"
-	s.config.ResumeVolume, s.config.CheckpointEvery = "run.1:/checkpoint:results", s.config.VolumesEvery
+	s.config.CheckpointEvery = s.config.VolumesEvery
 }
 
 func between(random *rand.Rand, least, most time.Duration) time.Duration {
@@ -132,6 +137,8 @@ func (s *simulation) faultyBucket(r *http.Request) (*http.Response, error) {
 	outage := time.Until(time.Unix(0, s.outageUntil.Load()))
 	isOut := outage > 0 && strings.HasPrefix(r.URL.Path, "/lab")
 	switch {
+	case s.ownBucketRefuses.Load() && strings.HasPrefix(r.URL.Path, "/own"):
+		return answerWith(http.StatusForbidden), nil
 	case isOut && s.outageKind.Load() != 0:
 		return answerWith(int(s.outageKind.Load())), nil
 	case isOut:
@@ -164,6 +171,9 @@ func (s *simulation) runToItsEnd() {
 		s.allocs = append(s.allocs, alloc)
 		hadLongOutage := time.Until(time.Unix(0, s.outageUntil.Load())) > 0
 		if faults > 0 && machine.Sleep(t.ctx, between(s.random, 0, 2*s.config.VolumesEvery+8*s.writeTimeMax)) {
+			t.awaitMessages(s.random.IntN(2) * s.random.IntN(40)) // a save has many, in little time
+		}
+		if faults > 0 && t.ctx.Err() == nil {
 			hadLongOutage = s.disturb(t, alloc) || hadLongOutage
 		}
 		if faults <= 0 && s.random.IntN(3) == 0 {
@@ -255,16 +265,21 @@ func (t *simTask) lastReport() (report *joulev1.RunFiles) {
 	return report
 }
 
-// stored returns the files of the volumes' newest snapshots, with or without salvaged ones.
+// stored returns the files from which a task would start, or with the salvaged snapshots those that the last task has left.
 func (s *simulation) stored(withSalvaged bool) files {
 	c, _, err := s.load(s.t.Context(), ownerOf(acme))
 	testkit.NoError(s.t, err)
-	found := files{}
-	for dir, name := range map[string]string{"": "run.1", "data/": "data", "work/": "work"} {
+	found, named := s.archived()
+	volumes := map[string]string{"": "run.1", "data/": "data", "work/": "work"}
+	if withSalvaged && s.config.CheckpointEvery > 0 {
+		found, volumes[""] = files{}, "run.2.out"
+	}
+	for dir, name := range volumes {
 		r := c.findOrAdd(name)
 		newest := r.head()
 		for _, snapshot := range r.Snapshots {
-			if withSalvaged && snapshot.Salvaged && snapshot.LeaseId == s.leases {
+			isWanted := withSalvaged && snapshot.LeaseId == s.leases || slices.Contains(named, snapshot.Id)
+			if isWanted && snapshot.Id > newest.GetId() {
 				newest = snapshot
 			}
 		}
@@ -297,9 +312,13 @@ func (s *simulation) wantFiles(what string, got, want files, except ...string) {
 
 // checkMoment wants the files of one step, which is no older than what was saved.
 func (s *simulation) checkMoment(what string, found files) {
-	step, err := strconv.ParseInt(found[stepFile], 10, 64)
-	if saved := s.savedStep.Swap(step); step < saved || err != nil && found[stepFile] != "" {
-		s.t.Errorf("%s has the checkpoint %q, but step %d was saved", what, found[stepFile], saved)
+	step, err := strconv.ParseInt(found[s.stepFile], 10, 64)
+	saved := s.savedStep.Swap(step)
+	if s.config.CheckpointEvery > 0 { // the archives of lost hosts can arrive in any order
+		saved = s.reportedStep.Load()
+	}
+	if step < saved || err != nil && found[s.stepFile] != "" {
+		s.t.Errorf("%s has the checkpoint %q, but step %d was saved", what, found[s.stepFile], saved)
 	}
 	if step > 0 { // otherwise the program starts from the beginning
 		s.wantFiles(fmt.Sprint(what, " at step ", step), found, s.states[step])
@@ -313,6 +332,7 @@ func (s *simulation) checkSuccess(isDataOverwritten bool) {
 		except = []string{"data"}
 	}
 	s.wantFiles("the results", s.stored(false), s.states[len(s.states)-1], except...)
+	s.wantPromoted()
 	if told := s.record.Files; !told.GetComplete() || told.GetWritesLost() {
 		s.t.Errorf("the record of a success says %v", told)
 	}
@@ -327,6 +347,6 @@ func (s *simulation) checkLoss(t *simTask, hadLongOutage bool) {
 	s.checkMoment("the bucket", stored)
 	t.locked(func() { _, hasWritten = t.reached[int(s.savedStep.Load())+1] })
 	if hasWritten && !s.record.Files.GetWritesLost() {
-		s.t.Errorf("writes after step %s are lost, but the record says %v", stored[stepFile], s.record.Files)
+		s.t.Errorf("writes after step %s are lost, but the record says %v", stored[s.stepFile], s.record.Files)
 	}
 }

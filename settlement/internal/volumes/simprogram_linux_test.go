@@ -17,22 +17,21 @@ import (
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// program is a random resumable program. Each step changes some files, and notes its number in the checkpoint.
+// program is a random resumable program. Each step changes some files, and notes its number.
 type program struct {
-	steps  [][]operation // the first is empty
-	states []files       // after each step, by paths such as "work/a"
+	steps    [][]operation // the first is empty
+	states   []files       // after each step, by paths such as "work/a"
+	stepFile string        // mostly in the checkpoint, which otherwise changes less often than the other files
 }
 
 type operation struct{ kind, name, argument string }
-
-const stepFile = "checkpoint/step"
 
 var programDirs = []string{"checkpoint", "out", "data", "work"}
 
 func pick[T any](random *rand.Rand, choices ...T) T { return choices[random.IntN(len(choices))] }
 
-func newProgram(random *rand.Rand, steps int) *program {
-	p := &program{steps: [][]operation{nil}, states: []files{{"work/array": "0000", "work/a": "given"}}}
+func newProgram(random *rand.Rand, steps int, stepFile string) *program {
+	p := &program{stepFile: stepFile, steps: [][]operation{nil}, states: []files{{"work/array": "0000", "work/a": "given"}}}
 	style := pick(random, "mixed", "mixed", "array", "queue")
 	for step := range steps {
 		state := maps.Clone(p.states[step])
@@ -41,6 +40,9 @@ func newProgram(random *rand.Rand, steps int) *program {
 		add := func(o operation) {
 			o.applyTo(state)
 			operations = append(operations, o)
+		}
+		if step == 0 {
+			add(operation{"overwrite", "checkpoint/begun", "1"})
 		}
 		// A program that does only a few things meets their rare combinations more often.
 		switch style {

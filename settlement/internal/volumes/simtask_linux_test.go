@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	exitKilled = 137
+	exitKilled     = 137
+	archiveArrived = "the bucket's answer to a complete archive"
 	// initPatience is how long a task's init waits for a transfer that makes no progress.
 	initPatience = 30 * time.Minute
 )
@@ -49,12 +50,14 @@ type simTask struct {
 	exits     chan int
 	idle      *time.Timer
 	restarts  chan struct{}          // kills hostd
+	messages  chan string            // names those between hostd and other parties
 	beforeEnd atomic.Pointer[func()] // is called before hostd's last message
 
 	hasEnded, isStopping, mustCrash, hasPower atomic.Bool
 	cutOffUntil                               atomic.Int64 // in Unix nanoseconds
-	exit                                      int          // the command's
-	left                                      files        // at its end
+	idlePolls                                 atomic.Int64
+	exit                                      int   // the command's
+	left                                      files // at its end
 
 	mu      sync.Mutex
 	report  *joulev1.RunFiles
@@ -65,9 +68,10 @@ type simTask struct {
 // startTask runs an attempt on a host that may have kept its working copies.
 func (s *simulation) startTask() *simTask {
 	root := s.t.TempDir()
-	t := &simTask{simulation: s, lease: s.task("attic", s.config.Volumes+","+s.config.ResumeVolume+","+s.config.RescueVolume),
+	t := &simTask{simulation: s, lease: s.task("attic", s.config.Volumes),
 		init: batchinit.Files{Root: root, TaskDir: root}, reached: map[int]time.Time{},
-		loaded: make(chan struct{}, 1), exits: make(chan int, 1), restarts: make(chan struct{}, 1)}
+		loaded: make(chan struct{}, 1), exits: make(chan int, 1), restarts: make(chan struct{}, 1), messages: make(chan string)}
+	t.lease.Rescue = testkit.Must(volume.ParseMounts(s.config.RescueVolume))
 	t.grant = bucket.Grant{Areas: testkit.Must(bucket.AreasOf(map[string]string{"joule_bucket_checkpoint": "s3://own/ckpt", "joule_bucket_out": "s3://own/out"})),
 		OwnCheckpoint: bucket.CheckpointName(time.Now(), t.lease.Lease)}
 	if len(s.keptCopies) > s.random.IntN(3) {
@@ -159,7 +163,7 @@ func (t *simTask) locked(do func()) {
 // resume checks rules R1 and R2, and returns the last step that is done.
 func (t *simTask) resume() int {
 	found := readDirs(t.t, t.process.dirs)
-	step, _ := strconv.Atoi(found[stepFile])
+	step, _ := strconv.Atoi(found[t.stepFile])
 	if t.standing(t.lease.Lease) == Running { // any other task may have loaded beside its successor
 		t.checkMoment(fmt.Sprint("lease ", t.lease.Lease), found)
 	} else if len(differences(found, t.states[step])) > 0 {
@@ -176,7 +180,7 @@ func (t *simTask) resume() int {
 func (t *simTask) tearCheckpoint() {
 	testkit.NoError(t.t, os.RemoveAll(t.process.dirs["checkpoint"]), os.Mkdir(t.process.dirs["checkpoint"], 0o755))
 	if t.roll("tear").IntN(2) == 0 {
-		t.process.do(operation{"overwrite", stepFile, "half"})
+		t.process.do(operation{"overwrite", "checkpoint/step", "half"})
 	}
 }
 
@@ -198,12 +202,23 @@ func (t *simTask) runHostd() {
 
 // pass delays a message between hostd and another party, and may kill hostd meanwhile.
 func (t *simTask) pass(ctx context.Context, what string) error {
+	signal(t.messages, what)
 	dice := t.roll(what)
 	if t.strikes(dice, 4) {
 		signal(t.restarts, struct{}{})
 	}
 	machine.Sleep(ctx, between(dice, time.Millisecond, 50*time.Millisecond))
 	return context.Cause(ctx)
+}
+
+// awaitMessages returns when so many more messages are on their way, or the task has ended.
+func (t *simTask) awaitMessages(count int) {
+	for range count {
+		select {
+		case <-t.messages:
+		case <-t.ctx.Done():
+		}
+	}
 }
 
 // travel is pass for the network, from which the host may be cut off.
@@ -216,7 +231,13 @@ func (t *simTask) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := t.travel(r.Context(), r.URL.Path); err != nil {
 		return nil, err
 	}
-	return t.faultyBucket(r)
+	resp, err := t.faultyBucket(r)
+	if r.Method == http.MethodPost && r.URL.Query().Has("uploadId") {
+		if err := t.travel(r.Context(), archiveArrived); err != nil {
+			return nil, err
+		}
+	}
+	return resp, err
 }
 
 func (t *simTask) sign(ctx context.Context, encoded []byte) (*joulev1.SignBucketRequestsResponse, error) {
@@ -271,8 +292,12 @@ func (t *simTask) takeReport(report *joulev1.RunFiles) {
 	t.locked(func() {
 		t.report = report
 		for step, at := range t.reached {
-			if at.UnixMilli() < report.SavedUnixMs && !t.mustCrash.Load() && int64(step) > t.savedStep.Load() {
-				t.savedStep.Store(int64(step))
+			if at.UnixMilli() >= report.SavedUnixMs || t.mustCrash.Load() {
+				continue
+			}
+			t.savedStep.Store(max(t.savedStep.Load(), int64(step)))
+			if t.standing(t.lease.Lease) == Running {
+				t.reportedStep.Store(max(t.reportedStep.Load(), int64(step)))
 			}
 		}
 	})
@@ -294,6 +319,15 @@ func (t *simTask) request(ctx context.Context, verb, argument string, in io.Read
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// awaitFetch plays an init that gives its client up after two minutes.
+func (t *simTask) awaitFetch() string {
+	if t.clientFetches || t.idlePolls.Add(1) > 60 {
+		return fmt.Sprint(t.clientFetches)
+	}
+	machine.Sleep(t.ctx, 2*time.Second)
+	return "idle"
 }
 
 type writerFunc func([]byte) (int, error)
@@ -327,7 +361,8 @@ func (t *simTask) serve(verb, argument string, in io.Reader, out io.Writer) (err
 	case batchinit.ExitCode:
 		_, err = fmt.Fprint(out, t.exit)
 	case batchinit.AwaitFetch:
-		_, err = fmt.Fprint(out, t.clientFetches)
+		_, err = io.WriteString(out, t.awaitFetch())
+	case batchinit.Release:
 	case batchinit.Say:
 		t.t.Logf("%s: lease %d: %s", time.Now().Format(time.TimeOnly), t.lease.Lease, argument)
 		t.locked(func() { t.said = append(t.said, argument) })

@@ -32,6 +32,7 @@ type Task struct {
 	Opened   time.Time     `json:"-"`
 	Standing Standing      `json:"-"`
 	Mounts   volume.Mounts `json:"-"` // of its job
+	Rescue   volume.Mounts `json:"-"` // for the results that an attached client hasn't fetched
 }
 
 func (t *Task) is(other *Task) bool { return t.Lease == other.Lease && t.Alloc == other.Alloc }
@@ -115,6 +116,7 @@ func (s *Store) Step(ctx context.Context, customer ledger.Customer, task *Task, 
 		joulev1.VolumeAction_VOLUME_ACTION_SIGN:       st.sign,
 		joulev1.VolumeAction_VOLUME_ACTION_COMMIT:     st.commitOne,
 		joulev1.VolumeAction_VOLUME_ACTION_COMMIT_ALL: st.commitAll,
+		joulev1.VolumeAction_VOLUME_ACTION_PROMOTE:    st.promote,
 		joulev1.VolumeAction_VOLUME_ACTION_CLOSE:      st.close,
 	}[wanted.GetAction()]
 	if !isKnown {
@@ -138,7 +140,7 @@ func (st *step) checkVolume() error {
 
 // mount returns how the task's job names the volume; zero: it doesn't.
 func (st *step) mount() volume.Mount {
-	for _, m := range st.task.Mounts.Volumes() {
+	for _, m := range slices.Concat(st.task.Mounts, st.task.Rescue).Volumes() {
 		if m.Name == st.Volume {
 			return m
 		}
@@ -258,7 +260,8 @@ func (st *step) takeOver(ctx context.Context, r *record) (wait bool, _ error) {
 		return false, st.store.dismissWriter(ctx, r)
 	}
 	isWriter := r.Writer != nil && r.Writer.is(st.task)
-	if st.task.Standing == Gone || st.task.Standing == Leaving && !isWriter {
+	isRescue := slices.Contains(st.task.Rescue, st.mount()) // readers choose its snapshots by their lease
+	if st.task.Standing == Gone || st.task.Standing == Leaving && !isWriter && !isRescue {
 		return false, refuse(conflict, "the task is being stopped or replaced, so it can't write volume %q", r.Name)
 	}
 	if !isWriter && r.hasChangedAfter(st.task) {

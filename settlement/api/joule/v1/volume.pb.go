@@ -32,6 +32,7 @@ const (
 	VolumeAction_VOLUME_ACTION_CLOSE       VolumeAction = 5 // drop the upload; a task stops being the writer
 	VolumeAction_VOLUME_ACTION_COMMIT_ALL  VolumeAction = 6 // carry out all of a task's commits, or none
 	VolumeAction_VOLUME_ACTION_REPORT      VolumeAction = 7 // tell the run's record of a task's files; needs no volume and no bucket
+	VolumeAction_VOLUME_ACTION_PROMOTE     VolumeAction = 8 // make salvaged snapshots the newest of the volumes that the task writes
 )
 
 // Enum value maps for VolumeAction.
@@ -45,6 +46,7 @@ var (
 		5: "VOLUME_ACTION_CLOSE",
 		6: "VOLUME_ACTION_COMMIT_ALL",
 		7: "VOLUME_ACTION_REPORT",
+		8: "VOLUME_ACTION_PROMOTE",
 	}
 	VolumeAction_value = map[string]int32{
 		"VOLUME_ACTION_UNSPECIFIED": 0,
@@ -55,6 +57,7 @@ var (
 		"VOLUME_ACTION_CLOSE":       5,
 		"VOLUME_ACTION_COMMIT_ALL":  6,
 		"VOLUME_ACTION_REPORT":      7,
+		"VOLUME_ACTION_PROMOTE":     8,
 	}
 )
 
@@ -172,8 +175,8 @@ type VolumeSnapshot struct {
 	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	ContentHash   string                 `protobuf:"bytes,8,opt,name=content_hash,json=contentHash,proto3" json:"content_hash,omitempty"` // of its names and data, by its writer's word
 	Manifest      string                 `protobuf:"bytes,9,opt,name=manifest,proto3" json:"manifest,omitempty"`                          // the object that lists its files
-	// Its command may have ended within a save of its checkpoint. Such a snapshot can be read by its number, but it never
-	// counts as the newest, and is listed before that one.
+	// Its run hasn't saved the checkpoint that belongs to it. Such a snapshot can be read by its number, but it doesn't
+	// count as the newest, and is listed before that one.
 	Salvaged      bool `protobuf:"varint,10,opt,name=salvaged,proto3" json:"salvaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -695,6 +698,7 @@ type VolumeStep struct {
 	Commits            []*VolumeStep          `protobuf:"bytes,8,rep,name=commits,proto3" json:"commits,omitempty"`                                                    // to COMMIT_ALL; one for each volume that has changed
 	Salvaged           bool                   `protobuf:"varint,9,opt,name=salvaged,proto3" json:"salvaged,omitempty"`                                                 // to COMMIT_ALL; as in VolumeSnapshot
 	Files              *RunFiles              `protobuf:"bytes,10,opt,name=files,proto3" json:"files,omitempty"`                                                       // to REPORT
+	Snapshots          []uint64               `protobuf:"varint,11,rep,packed,name=snapshots,proto3" json:"snapshots,omitempty"`                                       // to PROMOTE; those that are unknown or not salvaged are ignored
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -799,6 +803,13 @@ func (x *VolumeStep) GetFiles() *RunFiles {
 	return nil
 }
 
+func (x *VolumeStep) GetSnapshots() []uint64 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
 type VolumeStepResult struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
 	Snapshot      *VolumeSnapshot             `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // the one that was chosen or committed, or the newest; absent: the volume is empty
@@ -808,6 +819,7 @@ type VolumeStepResult struct {
 	Signed        *SignBucketRequestsResponse `protobuf:"bytes,5,opt,name=signed,proto3" json:"signed,omitempty"`
 	CanCommitAll  bool                        `protobuf:"varint,6,opt,name=can_commit_all,json=canCommitAll,proto3" json:"can_commit_all,omitempty"` // after a WRITE; servers of 0.6 can't
 	Committed     []*VolumeSnapshot           `protobuf:"bytes,7,rep,name=committed,proto3" json:"committed,omitempty"`                              // by COMMIT_ALL, in the order of its commits
+	Superseded    []string                    `protobuf:"bytes,8,rep,name=superseded,proto3" json:"superseded,omitempty"`                            // NAME@SNAPSHOT for each that PROMOTE has left, because its volume has a newer one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -891,6 +903,13 @@ func (x *VolumeStepResult) GetCommitted() []*VolumeSnapshot {
 	return nil
 }
 
+func (x *VolumeStepResult) GetSuperseded() []string {
+	if x != nil {
+		return x.Superseded
+	}
+	return nil
+}
+
 var File_joule_v1_volume_proto protoreflect.FileDescriptor
 
 const file_joule_v1_volume_proto_rawDesc = "" +
@@ -941,7 +960,7 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x19TransferTaskVolumeRequest\x12&\n" +
 	"\x04auth\x18\x01 \x01(\v2\x12.joule.v1.HostAuthR\x04auth\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12\x12\n" +
-	"\x04step\x18\x03 \x01(\fR\x04step\"\x81\x03\n" +
+	"\x04step\x18\x03 \x01(\fR\x04step\"\x9f\x03\n" +
 	"\n" +
 	"VolumeStep\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\tR\x06volume\x12.\n" +
@@ -954,7 +973,8 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\acommits\x18\b \x03(\v2\x14.joule.v1.VolumeStepR\acommits\x12\x1a\n" +
 	"\bsalvaged\x18\t \x01(\bR\bsalvaged\x12(\n" +
 	"\x05files\x18\n" +
-	" \x01(\v2\x12.joule.v1.RunFilesR\x05files\"\xbe\x02\n" +
+	" \x01(\v2\x12.joule.v1.RunFilesR\x05files\x12\x1c\n" +
+	"\tsnapshots\x18\v \x03(\x04R\tsnapshots\"\xde\x02\n" +
 	"\x10VolumeStepResult\x124\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x18.joule.v1.VolumeSnapshotR\bsnapshot\x12,\n" +
 	"\x04base\x18\x02 \x01(\v2\x18.joule.v1.VolumeSnapshotR\x04base\x12\x16\n" +
@@ -962,7 +982,10 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x04wait\x18\x04 \x01(\bR\x04wait\x12<\n" +
 	"\x06signed\x18\x05 \x01(\v2$.joule.v1.SignBucketRequestsResponseR\x06signed\x12$\n" +
 	"\x0ecan_commit_all\x18\x06 \x01(\bR\fcanCommitAll\x126\n" +
-	"\tcommitted\x18\a \x03(\v2\x18.joule.v1.VolumeSnapshotR\tcommitted*\xe1\x01\n" +
+	"\tcommitted\x18\a \x03(\v2\x18.joule.v1.VolumeSnapshotR\tcommitted\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\b \x03(\tR\n" +
+	"superseded*\xfc\x01\n" +
 	"\fVolumeAction\x12\x1d\n" +
 	"\x19VOLUME_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12VOLUME_ACTION_READ\x10\x01\x12\x17\n" +
@@ -971,7 +994,8 @@ const file_joule_v1_volume_proto_rawDesc = "" +
 	"\x14VOLUME_ACTION_COMMIT\x10\x04\x12\x17\n" +
 	"\x13VOLUME_ACTION_CLOSE\x10\x05\x12\x1c\n" +
 	"\x18VOLUME_ACTION_COMMIT_ALL\x10\x06\x12\x18\n" +
-	"\x14VOLUME_ACTION_REPORT\x10\a2\xce\x03\n" +
+	"\x14VOLUME_ACTION_REPORT\x10\a\x12\x19\n" +
+	"\x15VOLUME_ACTION_PROMOTE\x10\b2\xce\x03\n" +
 	"\rVolumeService\x12J\n" +
 	"\vListVolumes\x12\x1c.joule.v1.ListVolumesRequest\x1a\x1d.joule.v1.ListVolumesResponse\x12K\n" +
 	"\x0eRollBackVolume\x12\x1f.joule.v1.RollBackVolumeRequest\x1a\x18.joule.v1.VolumeSnapshot\x12=\n" +

@@ -1,0 +1,169 @@
+package transfer
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/volume"
+	"github.com/joulecloud/joule/internal/volume/remote"
+)
+
+// A checkpoint in the customer's bucket and volumes in the region's are committed as one, in three steps (rule R1):
+//
+//  1. The volumes get salvaged snapshots, from which no task starts.
+//  2. The archives, whose headers name those snapshots, replace the previous ones. This step decides.
+//  3. The servers promote the snapshots. If the host fails before that, the next task that resumes from the archives does it.
+
+// unknownFingerprint matches no directory, so the next save sends new archives.
+const unknownFingerprint = "unknown"
+
+// stagedField begins the extra field of a gzip header (RFC 1952) that lists snapshots' numbers, in 8 bytes each.
+const stagedField = "JV"
+
+// staged has the snapshots that wait for their archives, by their volumes' names.
+type staged map[string]uint64
+
+func stagedIn(saved remote.Saved) staged {
+	s := staged{}
+	for name, snapshot := range saved.Snapshots {
+		if snapshot.GetSalvaged() {
+			s[name] = snapshot.GetId()
+		}
+	}
+	return s
+}
+
+func (s staged) numbers() []uint64 { return slices.Sorted(maps.Values(s)) }
+
+// describe continues a sentence about a checkpoint that wasn't saved.
+func (s staged) describe() string {
+	var names []string
+	for name, number := range s {
+		if !volume.IsTemporary(name) {
+			names = append(names, fmt.Sprint(name, "@", number))
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	slices.Sort(names)
+	return "; the volumes keep their snapshots from the previous checkpoint, and their later files are in " + strings.Join(names, ", ")
+}
+
+// addTo returns an archive with the snapshots in its header.
+func (s staged) addTo(archive io.Reader) (io.Reader, error) {
+	const fixedBytes, flagsOffset, hasExtra = 10, 3, 1 << 2
+	if len(s) == 0 {
+		return archive, nil
+	}
+	header := make([]byte, fixedBytes)
+	if _, err := io.ReadFull(archive, header); err != nil {
+		return nil, err
+	}
+	field := binary.LittleEndian.AppendUint16([]byte(stagedField), uint16(8*len(s)))
+	for _, number := range s.numbers() {
+		field = binary.LittleEndian.AppendUint64(field, number)
+	}
+	header[flagsOffset] |= hasExtra
+	header = binary.LittleEndian.AppendUint16(header, uint16(len(field)))
+	return io.MultiReader(bytes.NewReader(header), bytes.NewReader(field), archive), nil
+}
+
+// snapshotsIn returns the numbers that addTo has put in a header.
+func snapshotsIn(header gzip.Header) (numbers []uint64) {
+	const firstOffset = len(stagedField) + 2
+	if !bytes.HasPrefix(header.Extra, []byte(stagedField)) {
+		return nil
+	}
+	for at := firstOffset; at+8 <= len(header.Extra) && len(numbers) < volume.MountsMax; at += 8 {
+		numbers = append(numbers, binary.LittleEndian.Uint64(header.Extra[at:]))
+	}
+	return numbers
+}
+
+// spansBuckets reports whether the task has a checkpoint in the customer's bucket, and writable volumes.
+func (r *Run) spansBuckets() bool {
+	return r.Config.CheckpointEvery > 0 && len(r.savedVolumes(false)) > 0
+}
+
+// restoreBeforeVolumes restores the checkpoint that decides the volumes' newest snapshots.
+func (r *Run) restoreBeforeVolumes(ctx context.Context) error {
+	for _, v := range r.savedVolumes(true) { // first, so that the previous writer has finished
+		if err := v.Begin(ctx); err != nil {
+			return fmt.Errorf("%s: %w", v.mount.Path, err)
+		}
+	}
+	if err := repeat(ctx, r.restoreCheckpoint); err != nil {
+		return fmt.Errorf("--checkpoint: %w", err)
+	}
+	r.state.Checkpoint = unknownFingerprint // a lost host may still replace its archives, so this lease needs its own
+	return nil
+}
+
+// receiveArchives does the second and third step for a running command.
+func (r *Run) receiveArchives(ctx context.Context, archives io.Reader, began time.Time) error {
+	answer, err := r.receiver(ctx).Receive(archives)
+	if err != nil {
+		return fmt.Errorf("--checkpoint: %w", err)
+	}
+	return r.finishSave(ctx, answer, began)
+}
+
+func (r *Run) promote(ctx context.Context, snapshots []uint64) error {
+	if len(snapshots) == 0 {
+		return nil
+	}
+	superseded, err := r.savedVolumes(false)[0].Promote(ctx, snapshots)
+	if len(superseded) > 0 {
+		r.say(ctx, "the checkpoint belongs to %s, but a later writer has started from an earlier snapshot, so files may be missing", strings.Join(superseded, ", "))
+	}
+	return err
+}
+
+// promoteNamedBy promotes the snapshots that a checkpoint's archives name. The archive of /out may be zero.
+func (r *Run) promoteNamedBy(ctx context.Context, archives ...listed) error {
+	for _, archive := range archives {
+		if !r.spansBuckets() || archive.Key == "" {
+			continue
+		}
+		header, err := r.headerOf(ctx, archive)
+		if err == nil {
+			err = r.promote(ctx, snapshotsIn(header))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resolveDoubt finds out how an interrupted save has ended, and finishes it if its archives have arrived.
+func (r *Run) resolveDoubt(ctx context.Context) error {
+	if !r.state.InDoubt {
+		return nil
+	}
+	r.dropArchiveUpload(ctx) // so that it can't arrive later
+	newest, savedOuts, err := r.newestCheckpoints(ctx)
+	if err == nil && len(newest) > 0 {
+		r.state.Slot, err = r.slotOf(ctx, newest[0])
+		if err == nil {
+			err = r.promoteNamedBy(ctx, newest[0], savedOuts[bucket.SavedOutName(newest[0].Key, r.state.Slot)])
+		}
+	}
+	if err != nil && !isDamaged(err) { // a damaged archive is another host's
+		return err
+	}
+	r.state.Checkpoint = unknownFingerprint
+	r.state.SavedOut = unknownFingerprint
+	r.state.InDoubt = false
+	return r.save()
+}

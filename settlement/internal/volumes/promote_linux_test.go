@@ -1,0 +1,187 @@
+package volumes
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/testkit"
+)
+
+// archived returns the files of the newest archives in the customer's bucket, and the snapshots that they name.
+func (s *simulation) archived() (found files, named []uint64) {
+	own := &Store{Client: func() (*bucket.Client, error) { return &bucket.Client{Key: s.key, Bucket: "own", Transport: s.s3}, nil }}
+	found = files{}
+	read := func(name, dir string) (comment string) {
+		testkit.Must(own.call(s.t.Context(), bucket.Request{Method: http.MethodGet, Object: "ckpt/" + name}, nil, func(resp *http.Response) error {
+			zipped := testkit.Must(gzip.NewReader(resp.Body))
+			comment = zipped.Comment
+			for at := 4; at < len(zipped.Extra); at += 8 {
+				named = append(named, binary.LittleEndian.Uint64(zipped.Extra[at:]))
+			}
+			return readArchive(tar.NewReader(zipped), dir, found)
+		}))
+		return comment
+	}
+	newest := ""
+	testkit.NoError(s.t, own.list(s.t.Context(), "ckpt/", func(o bucket.Object) error {
+		if bucket.IsCheckpoint(o.Key) {
+			newest = max(newest, o.Key)
+		}
+		return nil
+	}))
+	if newest == "" {
+		return found, nil
+	}
+	if slot, _, _ := strings.Cut(read(newest, "checkpoint/"), " "); slot != "" {
+		read(bucket.SavedOutName(newest, slot), "out/")
+	}
+	return found, named
+}
+
+func readArchive(archive *tar.Reader, dir string, into files) error {
+	for {
+		h, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if h.Typeflag == tar.TypeReg {
+			into[dir+h.Name] = string(testkit.Must(io.ReadAll(archive)))
+		}
+	}
+}
+
+// wantPromoted wants the snapshots that the archives name to be visible to every reader.
+func (s *simulation) wantPromoted() {
+	_, named := s.archived()
+	for _, name := range []string{"data", "work"} {
+		for _, snapshot := range testkit.Must(s.List(s.ctx, acme, name)).Volumes[0].Snapshots {
+			if snapshot.Salvaged && slices.Contains(named, snapshot.Id) {
+				s.t.Errorf("%s@%d still waits for its promotion", name, snapshot.Id)
+			}
+		}
+	}
+}
+
+// withTwoBuckets simulates a short program whose steps all change /out and a volume.
+func withTwoBuckets(t *testing.T, stepFile string, test func(*simulation)) {
+	simulate(t, 1, func(s *simulation) {
+		s.config.VolumesEvery = 6 * time.Second
+		s.useOwnBucket()
+		s.program = &program{stepFile: stepFile, steps: [][]operation{nil}, states: []files{{}}}
+		for step := 1; step <= 16; step++ {
+			text := fmt.Sprint(step)
+			s.steps = append(s.steps, []operation{{"overwrite", stepFile, text}, {"overwrite", "out/a", text}, {"overwrite", "work/a", text}})
+			s.states = append(s.states, files{stepFile: text, "out/a": text, "work/a": text, "checkpoint/begun": "1"})
+		}
+		s.steps[1] = append(s.steps[1], operation{"overwrite", "checkpoint/begun", "1"})
+		test(s)
+	})
+}
+
+// awaitArchives returns when so many more archives have arrived, and hostd doesn't know of the last one yet.
+func (t *simTask) awaitArchives(count int) {
+	for count > 0 {
+		if <-t.messages == archiveArrived {
+			count--
+		}
+	}
+}
+
+func TestR1_ACheckpointInTheCustomersBucketDecidesItsVolumes(t *testing.T) {
+	for _, stepFile := range []string{"checkpoint/step", "out/step"} {
+		for archives := 1; archives <= 4; archives++ {
+			t.Run(fmt.Sprint(stepFile, " ", archives), func(t *testing.T) {
+				withTwoBuckets(t, stepFile, func(s *simulation) {
+					lost := s.startTask()
+					lost.awaitArchives(archives)
+					lost.end(exitKilled)
+					s.startTask().wantSuccess()
+					s.wantPromoted()
+				})
+			})
+		}
+	}
+}
+
+func TestR1_ARestartedHostdKeepsThePairOfArchivesThatHasArrived(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		lost := s.startTask()
+		lost.awaitArchives(4)
+		signal(lost.restarts, struct{}{})
+		lost.awaitArchives(1)
+		lost.end(exitKilled)
+		s.startTask().wantSuccess()
+	})
+}
+
+func TestR1_APromotionCantUndoANewerSnapshot(t *testing.T) {
+	for name, change := range map[string]func(*simulation){
+		"a put": func(s *simulation) { s.put("work", files{"a": "newer"}) },
+		"another run": func(s *simulation) {
+			next := s.as(acme, s.task("cellar", "work:/work"), "work")
+			testkit.NoError(s.t, s.write(next, files{"a": "newer"}), next.Close(s.ctx))
+		},
+	} {
+		withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+			lost := s.startTask()
+			lost.awaitArchives(4)
+			lost.end(exitKilled)
+			_, named := s.archived()
+			for _, task := range []*Task{lost.lease, s.task("cellar", "work:/work")} {
+				_, err := s.as(acme, task, "work").Promote(s.ctx, named)
+				s.refuses(err, "isn't the writer")
+			}
+			testkit.Must(s.as(acme, s.task("cellar", "work:/work:ro"), "work").Promote(s.ctx, named))
+			change(s)
+			next := s.as(acme, s.task("cellar", "work:/work"), "work")
+			testkit.NoError(s.t, next.Begin(s.ctx))
+			if superseded := testkit.Must(next.Promote(s.ctx, named)); len(superseded) != 1 {
+				s.t.Errorf("%s: got %q", name, superseded)
+			}
+			s.has("work", 0, files{"a": "newer"})
+		})
+	}
+}
+
+func TestR3_VolumesOutliveAFailureOfTheCustomersBucket(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		task := s.startTask()
+		task.awaitArchives(4)
+		s.ownBucketRefuses.Store(true)
+		if exit := task.wait(); exit != batchinit.ExitIncomplete || !strings.Contains(task.lastReport().Detail, " work@") {
+			s.t.Errorf("got exit code %d and the report %v", exit, task.lastReport())
+		}
+		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
+		s.ownBucketRefuses.Store(false)
+		s.startTask().wantSuccess()
+	})
+}
+
+// Its predecessor's last archive may arrive late, and change a volume that the lease has left alone.
+func TestR1_ALeasesFirstArchiveNamesEveryVolume(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		for range 2 {
+			task := s.startTask()
+			task.awaitArchives(2)
+			task.end(exitKilled)
+			_, named := s.archived()
+			if named = slices.Compact(slices.Sorted(slices.Values(named))); len(named) != 2 {
+				s.t.Errorf("lease %d names the snapshots %v", task.lease.Lease, named)
+			}
+		}
+	})
+}
