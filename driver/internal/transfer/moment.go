@@ -28,11 +28,16 @@ func (r *Run) savedVolumes(hasEnded bool) []*mounted {
 	return slices.DeleteFunc(slices.Clone(r.volumes), func(v *mounted) bool { return !v.mount.IsSaved() || v.isOnlyOut() && !hasEnded })
 }
 
-// prepareUpload makes sure that an upload is open, which outlasts any outage (rule R3).
-func (v *mounted) prepareUpload(ctx context.Context) error {
+// outlastOutages is for requests after the command's start (rule R3).
+func (v *mounted) outlastOutages() {
 	if !v.Link.RepeatsRefusals { // only once, because a failed upload may still be reading them
 		v.Link.Patience, v.Link.RepeatsRefusals = taskPatience, true
 	}
+}
+
+// prepareUpload makes sure that an upload is open.
+func (v *mounted) prepareUpload(ctx context.Context) error {
+	v.outlastOutages()
 	v.Moved = func(int) { v.active = time.Now() }
 	if v.HasBegun() && time.Since(v.active) < uploadIdleMax {
 		return nil

@@ -122,7 +122,11 @@ func (r *Run) promote(ctx context.Context, snapshots []uint64) error {
 	if len(snapshots) == 0 {
 		return nil
 	}
-	superseded, err := r.savedVolumes(false)[0].Promote(ctx, snapshots)
+	v := r.savedVolumes(false)[0]
+	if r.state.Loaded {
+		v.outlastOutages()
+	}
+	superseded, err := v.Promote(ctx, snapshots)
 	if len(superseded) > 0 {
 		r.say(ctx, "the checkpoint belongs to %s, but a later writer has started from an earlier snapshot, so files may be missing", strings.Join(superseded, ", "))
 	}

@@ -185,3 +185,14 @@ func TestR1_ALeasesFirstArchiveNamesEveryVolume(t *testing.T) {
 		}
 	})
 }
+
+func TestR3_ARestartedHostdPromotesAfterALongOutage(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		s.restartTime = 2 * time.Minute // the command ends meanwhile
+		task := s.startTask()
+		task.awaitArchives(2)
+		signal(task.restarts, struct{}{})
+		s.beginOutage(25*time.Minute, http.StatusServiceUnavailable)
+		task.wantSuccess()
+	})
+}
