@@ -98,6 +98,7 @@ type record struct {
 	StoredBytes   uint64                    `json:"stored_bytes"`          // with all that may still arrive
 	SignedBytes   uint64                    `json:"signed_bytes"`          // only grows
 	UntidyUntil   time.Time                 `json:"untidy_until,omitzero"` // the last moment at which it can gain unused objects
+	Mounted       time.Time                 `json:"mounted,omitzero"`      // when a job that writes this temporary volume was last alive
 }
 
 // formerWriter is a task that has released a volume, and the snapshot that was the newest then.
@@ -187,7 +188,9 @@ func (s *Store) call(ctx context.Context, r bucket.Request, body []byte, read fu
 		}
 		pause(ctx, try)
 	}
-	if refusal, is := errors.AsType[*bucket.Refusal](err); is && slices.Contains(expected, refusal.Status) {
+	refusal, isRefusal := errors.AsType[*bucket.Refusal](err)
+	lacksBucket := isRefusal && refusal.Status == http.StatusNotFound && refusal.Code != "NoSuchKey"
+	if isRefusal && !lacksBucket && slices.Contains(expected, refusal.Status) {
 		return refusal.Status, nil
 	}
 	if err != nil && !errors.As(err, new(*Error)) {

@@ -115,6 +115,8 @@ func (m commitment) apply(ctx context.Context, c *catalog) error {
 	}
 	r.finish(u, m.needed)
 	r.add(m.snapshot)
+	r.limitLease(m.snapshot)
+	r.limitSnapshots()
 	return nil
 }
 

@@ -52,20 +52,28 @@ func (r *record) remove() {
 	r.markUntidy()
 }
 
-// add makes a snapshot the newest, and drops those beyond the limits. A salvaged one goes before the newest, because
-// release 0.6 takes the last one for the newest.
+// add makes a snapshot the newest. A salvaged one goes before the newest, because release 0.6
+// takes the last one for the newest.
 func (r *record) add(s *joulev1.VolumeSnapshot) {
 	place := len(r.Snapshots)
 	if s.Salvaged && r.head() != nil {
 		place--
 	}
 	r.Snapshots = slices.Insert(r.Snapshots, place, s)
+}
+
+// limitLease drops the oldest snapshot of a new one's lease, if that lease has too many.
+func (r *record) limitLease(s *joulev1.VolumeSnapshot) {
 	ofLease := slices.DeleteFunc(slices.Clone(r.Snapshots), func(other *joulev1.VolumeSnapshot) bool {
 		return s.LeaseId == 0 || other.LeaseId != s.LeaseId || other.Supplier != s.Supplier || other.UsedUnixMs != 0
 	})
 	if len(ofLease) > leaseSnapshotsMax {
 		r.drop(ofLease[0])
 	}
+}
+
+// limitSnapshots drops the snapshot that was needed least recently, if the volume has too many.
+func (r *record) limitSnapshots() {
 	if len(r.Snapshots) <= snapshotsMax {
 		return
 	}
@@ -88,7 +96,7 @@ func (r *record) expire(keep time.Duration) {
 			expired = append(expired, s)
 		}
 	}
-	if volume.IsTemporary(r.Name) && len(expired) == len(r.Snapshots) && len(r.Uploads) == 0 {
+	if volume.IsTemporary(r.Name) && len(expired) == len(r.Snapshots) && len(r.Uploads) == 0 && time.Since(r.Mounted) > keep {
 		r.remove()
 		return
 	}
@@ -153,6 +161,8 @@ func (c *catalog) expire(keep time.Duration, live []string) (untidy []uint64) {
 		}
 		if !isWritten || !volume.IsTemporary(r.Name) {
 			r.expire(keep)
+		} else if time.Since(r.Mounted) > usedPrecision {
+			r.Mounted = time.Now()
 		}
 		if !r.UntidyUntil.IsZero() {
 			untidy = append(untidy, r.ID)

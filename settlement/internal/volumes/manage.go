@@ -89,6 +89,7 @@ func (s *Store) RollBack(ctx context.Context, customer ledger.Customer, name str
 		added.Id, added.CreatedUnixMs, added.UsedUnixMs = c.nextNumber(), time.Now().UnixMilli(), 0
 		added.Salvaged = false
 		r.add(added)
+		r.limitSnapshots()
 		return nil
 	})
 	return added, err
