@@ -256,11 +256,12 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 			"--checkpoint", "s3://lab/" + name + "/ckpt", "--checkpoint-every", "1s"}, flags, []string{image, "sh", "-c", training})
 	}
 
-	c.types(0, "took step 3.*1 were skipped|1 were skipped.*took step 3", run("calm")...)
+	c.types(0, "took step 3", run("calm")...)
 	want := b.sums("calm/")
 	inputs, err := b.get("calm/inputs")
 	succeed(t, err)
-	if len(want) != 4 || want["model"] != fmt.Sprintf("%x", sha256.Sum256(large)) || string(inputs) != "/in/d/a b+c\n/in/large\n" {
+	if len(want) != 5 || want["link.rclonelink"] != fmt.Sprintf("%x", sha256.Sum256([]byte("model"))) ||
+		want["model"] != fmt.Sprintf("%x", sha256.Sum256(large)) || string(inputs) != "/in/d/a b+c\n/in/large\n" {
 		t.Fatalf("an undisturbed run read %q and wrote %v", inputs, want)
 	}
 

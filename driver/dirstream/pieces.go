@@ -7,6 +7,8 @@ import (
 	"os"
 	"path"
 	"strings"
+
+	"github.com/joulecloud/joule/internal/filetree"
 )
 
 // A stream of pieces fills a directory bit by bit. Unlike an archive, it can go on in the middle of a file, and
@@ -57,6 +59,9 @@ func unpackPiece(r io.Reader, root *os.Root, h pieceHeader) error {
 	nameBytes := make([]byte, h.NameBytes)
 	if _, err := io.ReadFull(r, nameBytes); err != nil {
 		return err
+	}
+	if h.Offset == filetree.LinksOffset {
+		return filetree.RestoreLinks(root)
 	}
 	name := string(nameBytes)
 	if err := root.MkdirAll(path.Dir(name), 0o777); err != nil {

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"hash"
 	"regexp"
@@ -32,9 +33,10 @@ type download struct {
 	resumed inProgress // what earlier tries have done
 
 	// The listing's goroutine owns these.
-	pieces  int
-	bytes   int64
-	listing hash.Hash
+	pieces   int
+	bytes    int64
+	listing  hash.Hash
+	hasLinks bool
 
 	// The piece whose turn it is owns these.
 	written inProgress
@@ -66,7 +68,28 @@ func (r *Run) download(ctx context.Context) error {
 	case d.pieces < d.resumed.Pieces:
 		return presigned.ErrChanged
 	}
-	return d.commit()
+	if err := d.commit(); err != nil || !d.hasLinks {
+		return err
+	}
+	return r.restoreLinks(ctx)
+}
+
+// restoreLinks comes after the last object, so that none is written through a link.
+func (r *Run) restoreLinks(ctx context.Context) error {
+	to := r.write(ctx, batchinit.PutPieces, "/"+bucket.In)
+	if err := errors.Join(dirstream.WritePiece(to, "./", filetree.LinksOffset, nil), to.finish()); err != nil {
+		return err
+	}
+	var left someNames
+	err := r.visitFiles(ctx, "/"+bucket.In, func(name string) {
+		if strings.HasSuffix(name, filetree.LinkSuffix) {
+			left.add(name)
+		}
+	})
+	if left.count > 0 {
+		r.say(ctx, "--in: links that lead out of /in or can't be made stay plain files: %v", left)
+	}
+	return err
 }
 
 func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o listed) error {
@@ -79,6 +102,7 @@ func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o liste
 	if strings.HasSuffix(o.Key, "/") {
 		o.Size = 0
 	}
+	d.hasLinks = d.hasLinks || strings.HasSuffix(o.Key, filetree.LinkSuffix)
 	d.bytes += o.Size
 	if d.bytes > dirstream.MaxBytes {
 		return presigned.Final(dirstream.ErrTooLarge)

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
@@ -98,14 +99,27 @@ func (r *Run) storeOutput(ctx context.Context) error {
 	}
 	succeeded := code == 0 && !r.Stopping()
 	if !succeeded {
-		if err := r.noteUnfinished(ctx, list); err != nil {
+		names, _, err := r.outputNames(ctx)
+		if err != nil {
+			return err
+		}
+		if err := r.noteUnfinished(ctx, list, names); err != nil {
 			return err
 		}
 	}
-	if err := r.upload(ctx); err != nil || !succeeded || len(list) == 0 {
+	u := &upload{Run: r, resumed: r.state.Out, saved: time.Now(), links: map[string]string{}}
+	if err := u.sendFiles(ctx); err != nil {
 		return err
 	}
-	return r.removeUnfinished(ctx, list)
+	if !succeeded {
+		if err := r.noteUnfinished(ctx, list, slices.Collect(maps.Keys(u.links))); err != nil {
+			return err
+		}
+	}
+	if err := u.finish(ctx); err != nil || !succeeded || len(list) == 0 {
+		return err
+	}
+	return r.removeUnfinished(ctx, list, u.links)
 }
 
 // unfinished has the names of the files that attempts have left, by their runs' IDs.
@@ -143,9 +157,9 @@ func (r *Run) writeUnfinished(ctx context.Context, list unfinished) error {
 	return r.s3.put(ctx, unfinishedObject, text)
 }
 
-// visitOutput shows the name of each file in the task's output.
-func (r *Run) visitOutput(ctx context.Context, visit func(name string)) error {
-	return r.read(ctx, batchinit.Names, batchinit.OutDir, func(output io.Reader) error {
+// visitFiles shows the name of each file in a directory of the task.
+func (r *Run) visitFiles(ctx context.Context, dir string, visit func(name string)) error {
+	return r.read(ctx, batchinit.Names, dir, func(output io.Reader) error {
 		names := bufio.NewReader(output)
 		for range dirstream.MaxEntries + 1 {
 			name, err := names.ReadSlice(0)
@@ -164,7 +178,7 @@ func (r *Run) visitOutput(ctx context.Context, visit func(name string)) error {
 // outputNames returns the names of the task's results, up to namesBytesMax; nil if its init is too old to tell.
 func (r *Run) outputNames(ctx context.Context) (names []string, isWhole bool, _ error) {
 	size := 0
-	err := r.visitOutput(ctx, func(name string) {
+	err := r.visitFiles(ctx, batchinit.OutDir, func(name string) {
 		size += len(name) + len(`"",`)
 		if size < namesBytesMax && bucket.CheckName(name) == nil {
 			names = append(names, name)
@@ -177,11 +191,10 @@ func (r *Run) outputNames(ctx context.Context) (names []string, isWhole bool, _ 
 	return names, size < namesBytesMax, err
 }
 
-// noteUnfinished adds the task's files to the list.
-func (r *Run) noteUnfinished(ctx context.Context, list unfinished) error {
-	names, _, err := r.outputNames(ctx)
-	if err != nil || len(names) == 0 {
-		return err
+// noteUnfinished adds objects of the task to the list.
+func (r *Run) noteUnfinished(ctx context.Context, list unfinished, names []string) error {
+	if len(names) == 0 {
+		return nil
 	}
 	names = append(names, list[r.ID]...)
 	slices.Sort(names)
@@ -190,7 +203,7 @@ func (r *Run) noteUnfinished(ctx context.Context, list unfinished) error {
 }
 
 // removeUnfinished takes the files that the task has replaced off the list, and deletes its run's other ones.
-func (r *Run) removeUnfinished(ctx context.Context, list unfinished) error {
+func (r *Run) removeUnfinished(ctx context.Context, list unfinished, links map[string]string) error {
 	results, isWhole, err := r.outputNames(ctx)
 	if err != nil || !isWhole {
 		return err
@@ -198,10 +211,10 @@ func (r *Run) removeUnfinished(ctx context.Context, list unfinished) error {
 	for id, names := range list {
 		list[id] = slices.DeleteFunc(names, func(name string) bool {
 			_, isResult := slices.BinarySearch(results, name)
-			return isResult
+			return isResult || links[name] != ""
 		})
 	}
-	err = r.inParallel(ctx, func(p *presigned.Pipeline) error { return r.addRemovals(p, list[r.ID]) })
+	err = r.forEachObject(ctx, list[r.ID], r.s3.remove)
 	switch {
 	case err == nil:
 		delete(list, r.ID)
@@ -213,13 +226,16 @@ func (r *Run) removeUnfinished(ctx context.Context, list unfinished) error {
 	return r.writeUnfinished(ctx, list)
 }
 
-func (r *Run) addRemovals(p *presigned.Pipeline, names []string) error {
-	for _, name := range names {
-		room, err := p.Buffer(0)
-		if err != nil {
-			return err
+// forEachObject makes a small request for each of some objects in the output, several at once.
+func (r *Run) forEachObject(ctx context.Context, names []string, request func(context.Context, object) error) error {
+	return r.inParallel(ctx, func(p *presigned.Pipeline) error {
+		for _, name := range names {
+			room, err := p.Buffer(0)
+			if err != nil {
+				return err
+			}
+			p.Add(room, func() error { return request(p.Ctx, object{bucket.Out, name}) }, func() error { return nil })
 		}
-		p.Add(room, func() error { return r.s3.remove(p.Ctx, object{bucket.Out, name}) }, func() error { return nil })
-	}
-	return nil
+		return nil
+	})
 }

@@ -5,14 +5,19 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"path"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/presigned"
 )
 
@@ -28,34 +33,68 @@ type upload struct {
 	resumed outProgress // what earlier tries have done
 	saved   time.Time
 
-	links   int
-	outside string // the first link that leaves the output, whose content is lost
-	badName error  // of the first file that can't be an object
+	links     map[string]string // the targets of inner links, by the names of their objects
+	linkBytes int
+
+	skipped, unlistable someNames // these get a warning
+	outside, badNames   someNames // these fail the run, because their content is lost
 }
 
-// upload copies the task's output to the bucket, apart from the files and parts that are there already.
-func (r *Run) upload(ctx context.Context) error {
-	u := &upload{Run: r, resumed: r.state.Out, saved: time.Now()}
-	err := r.inParallel(ctx, func(p *presigned.Pipeline) error {
-		return r.read(p.Ctx, batchinit.GetPlain, "/"+bucket.Out, func(output io.Reader) error { return u.addFiles(p, tar.NewReader(output)) })
+// someNames counts names, and keeps the first ones for a message.
+type someNames struct {
+	count int
+	first []string
+}
+
+func (s *someNames) add(name string) {
+	const shown = 3
+	s.count++
+	if s.count <= shown {
+		s.first = append(s.first, fmt.Sprintf("%.100q", name))
+	}
+}
+
+func (s someNames) String() string {
+	return fmt.Sprintf("%s (%d in all)", strings.Join(s.first, ", "), s.count)
+}
+
+// sendFiles copies the task's files to the bucket, apart from the files and parts that are there already.
+func (u *upload) sendFiles(ctx context.Context) error {
+	shown := filetree.NewProgress("uploading --out", func(line string) { u.say(ctx, "%s", line) })
+	err := u.inParallel(ctx, func(p *presigned.Pipeline) error {
+		return u.read(p.Ctx, batchinit.GetPlain, "/"+bucket.Out, func(output io.Reader) error { return u.addFiles(p, tar.NewReader(io.TeeReader(output, shown))) })
 	})
 	if errors.Is(err, presigned.ErrUploadGone) {
-		r.state.Out.Next = multipart{}
+		u.state.Out.Next = multipart{}
 	}
+	return err
+}
+
+// finish stores the links, and reports what the bucket lacks.
+func (u *upload) finish(ctx context.Context) error {
+	err := u.forEachObject(ctx, slices.Collect(maps.Keys(u.links)), func(ctx context.Context, o object) error {
+		return about(o.name, u.s3.put(ctx, o, []byte(u.links[o.name])))
+	})
 	if err != nil {
 		return err
 	}
-	if u.links > 0 {
-		r.say(ctx, "--out: a bucket can't hold symbolic links, so %d were skipped", u.links)
+	if u.skipped.count > 0 {
+		u.say(ctx, "--out: links that can't be stored, such as absolute ones, and files with reserved names were skipped: %v", u.skipped)
 	}
-	if u.outside != "" {
-		return presigned.Finalf("all files were copied, but %.200q is a link to a path outside /out: copy that into /out instead", u.outside)
+	if u.unlistable.count > 0 {
+		u.say(ctx, "--out: names with control characters were stored, but --in can't read them back: %v", u.unlistable)
 	}
-	if u.badName != nil {
-		return presigned.Finalf("all files were copied but those whose names can't be keys: %w", u.badName)
+	if u.outside.count > 0 {
+		err = presigned.Finalf("links to paths outside /out were skipped, so copy their targets into /out instead: %v", u.outside)
 	}
-	return nil
+	if u.badNames.count > 0 {
+		err = errors.Join(err, presigned.Finalf("all files were copied but those whose names can't be keys, which are plain UTF-8 paths: %v", u.badNames))
+	}
+	return err
 }
+
+// notInXML matches the characters that a bucket's listing can't hold.
+var notInXML = regexp.MustCompile(`[^\t\n\r -\x{FFFD}\x{10000}-\x{10FFFF}]`)
 
 func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 	files, bytes := 0, int64(0)
@@ -70,11 +109,7 @@ func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 		if h.Typeflag == tar.TypeSymlink {
 			u.noteLink(h)
 		}
-		if h.Typeflag != tar.TypeReg || h.Name == bucket.ExitCodeFile || h.Name == bucket.UnfinishedFile {
-			continue
-		}
-		if err := bucket.CheckName(h.Name); err != nil {
-			u.badName = err
+		if h.Typeflag != tar.TypeReg || !u.admitFile(h.Name) {
 			continue
 		}
 		if h.Size > dirstream.MaxBytes-bytes {
@@ -98,15 +133,40 @@ func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 	return presigned.Final(dirstream.ErrTooLarge)
 }
 
+// admitFile reports whether a file can be an object, and notes what its user must be told.
+func (u *upload) admitFile(name string) bool {
+	switch {
+	case name == bucket.ExitCodeFile || name == bucket.UnfinishedFile:
+		u.skipped.add(name)
+		return false
+	case bucket.CheckName(name) != nil:
+		u.badNames.add(name)
+		return false
+	case u.links[name] != "": // the link's object would replace the file
+		delete(u.links, name)
+		u.skipped.add(strings.TrimSuffix(name, filetree.LinkSuffix))
+	case notInXML.MatchString(name):
+		u.unlistable.add(name)
+	}
+	return true
+}
+
+// noteLink keeps an inner link. As in release 0.6, only a link whose target lies outside fails the run.
 func (u *upload) noteLink(h *tar.Header) {
-	const root = "/" + bucket.Out + "/"
-	u.links++
-	target := h.Linkname
+	const root, nameMax = "/" + bucket.Out + "/", 255
+	key, target := h.Name+filetree.LinkSuffix, h.Linkname
+	u.linkBytes += len(key) + len(target)
+	fits := bucket.CheckName(key) == nil && !notInXML.MatchString(key) && len(path.Base(key)) <= nameMax && u.linkBytes < namesBytesMax
 	if !path.IsAbs(target) {
 		target = path.Join(root, path.Dir(h.Name), target)
 	}
-	if u.outside == "" && !strings.HasPrefix(path.Clean(target)+"/", root) {
-		u.outside = h.Name
+	switch {
+	case !strings.HasPrefix(path.Clean(target)+"/", root):
+		u.outside.add(h.Name)
+	case fits && filetree.IsInner(h.Name, h.Linkname):
+		u.links[key] = strings.Clone(h.Linkname) // frees the rest of the header
+	default:
+		u.skipped.add(h.Name)
 	}
 }
 
