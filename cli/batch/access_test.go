@@ -1,11 +1,17 @@
 package batch
 
 import (
+	"io"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func TestEachReportOfADownloadIsPrintedOnce(t *testing.T) {
@@ -24,4 +30,16 @@ func TestEachReportOfADownloadIsPrintedOnce(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+}
+
+func TestR6_ASlowFetchShowsItsProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &follower{submission: &submission{spec: &Spec{Out: t.TempDir()}}, stderr: &spool{ctx: t.Context(), chunks: make(chan chunk, 100)}}
+		archive, w := io.Pipe()
+		time.AfterFunc(time.Minute, func() { w.CloseWithError(dirstream.Pack(w, t.TempDir())) })
+		testkit.Must((&attempt{follower: f}).unpackOut(archive))
+		if !strings.Contains(f.lastStatus, "fetching --out: 0 MB so far") {
+			t.Errorf("got %q", f.lastStatus)
+		}
+	})
 }

@@ -121,8 +121,15 @@ func (a *attempt) send(ctx context.Context, d dir) error {
 		return err
 	}
 	go func() { w.CloseWithError(dirstream.PackExcept(w, d.local, omit)) }()
-	progress := filetree.NewProgress(a.name+": sending --"+d.name, func(line string) { a.printStatus("%s", line) })
-	return a.request(ctx, io.TeeReader(r, progress), io.Discard, batchinit.Put, d.remote())
+	return a.request(ctx, a.withProgress("sending --"+d.name, r), io.Discard, batchinit.Put, d.remote())
+}
+
+func (a *attempt) withProgress(what string, r io.Reader) io.Reader {
+	return io.TeeReader(r, filetree.NewProgress(a.name+": "+what, func(line string) { a.printStatus("%s", line) }))
+}
+
+func (a *attempt) unpackOut(archive io.Reader) (dirstream.Unpacked, error) {
+	return dirstream.Unpack(a.withProgress("fetching --out", archive), a.spec.Out, dirstream.InnerLinks)
 }
 
 // fetchOut copies the task's results here, and returns the names that it refused to make. It removes the files
@@ -130,7 +137,7 @@ func (a *attempt) send(ctx context.Context, d dir) error {
 func (a *attempt) fetchOut(ctx context.Context) (refused []string, err error) {
 	var got dirstream.Unpacked
 	err = a.read(ctx, batchinit.Get, batchinit.OutDir, func(archive io.Reader) (err error) {
-		got, err = dirstream.Unpack(archive, a.spec.Out, dirstream.InnerLinks)
+		got, err = a.unpackOut(archive)
 		return err
 	})
 	if err != nil {
