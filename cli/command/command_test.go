@@ -44,6 +44,7 @@ func leaves(app *cli.App, visit func(words []string, c *cli.Command)) {
 // valid is a good command line for each command that the scripts in testdata
 // don't have go well by itself.
 var valid = map[string]string{
+	"__project-files":        "testdata",
 	"supplier show":          "west-dc",
 	"fine void":              "3 --why x --yes",
 	"fine offences":          "",

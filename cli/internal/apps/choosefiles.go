@@ -1,14 +1,18 @@
 package apps
 
 import (
+	"io"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
@@ -84,4 +88,24 @@ func chooseFiles(in *frame.Invocation, label, dir string, obeysDocker bool) (isO
 	}
 	c.warnOfLostFiles(in, label)
 	return isOmitted, nil
+}
+
+func projectFilesCommand(b *frame.Builder) *cli.Command {
+	c := b.Command(frame.Leaf{Name: "__project-files", Usage: "list a project's files for the Python library", Args: []string{"DIR"}, Run: listProjectFiles})
+	c.Hidden = true
+	return c
+}
+
+// listProjectFiles prints the names between NULs and in base64, since they needn't be UTF-8.
+func listProjectFiles(in *frame.Invocation) error {
+	isIgnored, err := readIgnoreFile(in.Arg(0))
+	if err != nil {
+		return err
+	}
+	names, err := filetree.ProjectFiles(in.Arg(0), isIgnored)
+	if err != nil {
+		return frame.Invalidf("", "project: %v", err)
+	}
+	result := map[string][]byte{"names": []byte(strings.Join(names, "\x00"))}
+	return in.Print(func(w io.Writer) error { return output.JSON(w, result) })
 }

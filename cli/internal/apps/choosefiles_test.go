@@ -1,12 +1,14 @@
 package apps
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
@@ -21,6 +23,7 @@ func TestR6_JouleignoreLeavesFilesOut(t *testing.T) {
 		".venv\n# data\n":                  ".venv",
 		"\ufeff.venv/ \r\n\r\n  a.csv\r\n": ".venv a.csv",
 		"\xff\xfea\x00*\x00\r\x00\n\x00":   "a.csv",
+		"\xfe\xff\x00a\x00*\x00\r\x00\n":   "a.csv",
 		"*.csv\n!keep.csv":                 "a.csv caf\xe9/b.csv",
 		"*.csv\n!/src":                     "a.csv caf\xe9/b.csv src/keep.csv",
 		"*\n!*/\n!*.csv":                   ".jouleignore .venv/pyvenv.cfg data/x src/data/x",
@@ -32,7 +35,7 @@ func TestR6_JouleignoreLeavesFilesOut(t *testing.T) {
 		"./src/data/":                      "src/data",
 	} {
 		testkit.WriteFile(t, filepath.Join(dir, ignoreFile), text)
-		c := surveyFiles(dir, testkit.Must(readIgnoreFile(dir)))
+		c := surveyFiles(dir, testkit.Must(chooseFiles(&frame.Invocation{Deps: frame.Deps{Err: io.Discard}}, "--in", dir, true)))
 		if strings.Join(c.omitted, " ") != want || slices.Contains(c.environments, ".venv") == strings.Contains(want, ".venv") {
 			t.Errorf("%q: got %+v, want %q", text, c, want)
 		}

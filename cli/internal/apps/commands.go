@@ -12,7 +12,7 @@ func Commands(b *frame.Builder) []*cli.Command {
 	commands := []*cli.Command{
 		appsCommand(b), logsCommand(b), topCommand(b), secretCommand(b), keyCommand(b), mapCommand(b), estimateCommand(b), poolCommand(b), serviceCommand(b),
 		dbCommand(b), execCommand(b), sshCommand(b), forwardCommand(b), releasesCommand(b),
-		runsCommand(b), waitCommand(b), retryCommand(b), volumeCommand(b),
+		runsCommand(b), waitCommand(b), retryCommand(b), volumeCommand(b), projectFilesCommand(b),
 	}
 	commands = append(commands, deployCommands(b)...)
 	if b.Deps.RunJob != nil {

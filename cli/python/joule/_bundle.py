@@ -1,6 +1,7 @@
 """Collects the files that a function's workers get at /in."""
 
 import ast
+import base64
 import codecs
 import functools
 import hashlib
@@ -14,13 +15,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from ._program import call
 from ._source import is_importable, module_for
 from ._worker import SETTINGS_FILE
 
 GENERATED_MODULE = "joule_function"
 IGNORE_FILE = ".jouleignore"
-# These change while a map runs, and a changed project would keep it from resuming.
-CHANGING_FILES = (".ipynb", ".log", "nohup.out")
 
 
 class Bundle:
@@ -30,7 +30,7 @@ class Bundle:
         self._files: dict[str, Path] = {}
         self._texts: dict[str, str] = {}
         if project is not None:
-            self._files.update(files_below(project))
+            self._files.update(project_files(project))
         self._files.update({f"joule/{path.name}": path for path in Path(__file__).parent.glob("*.py")})
         self._imported = {"joule", "__main__"}
         original = inspect.unwrap(function)
@@ -43,7 +43,7 @@ class Bundle:
             for imported in imports_of(self._texts[f"{module}.py"]):
                 self._add_module(imported)
         self._texts[SETTINGS_FILE] = json.dumps({**settings, "module": module, "name": name})
-        if project is not None and (project / IGNORE_FILE).is_file():  # the upload applies it
+        if project is not None and (project / IGNORE_FILE).is_file():  # the upload applies it to imported modules
             needed = "".join(f"\n!/{own}" for own in ("joule", "joule/**", f"{GENERATED_MODULE}.py"))
             self._texts[IGNORE_FILE] = read_text(project / IGNORE_FILE) + needed
 
@@ -96,7 +96,7 @@ def own_files_of(name: str) -> Iterator[tuple[str, Path]]:
         return
     for location in spec.submodule_search_locations:
         if os.path.isdir(location) and not is_installed(location):
-            yield from ((f"{name}/{n}", path) for n, path in files_below(Path(location)) if path.suffix == ".py")
+            yield from modules_below(name, Path(location))
 
 
 def is_installed(location: str) -> bool:
@@ -105,15 +105,20 @@ def is_installed(location: str) -> bool:
     return in_stdlib or "site-packages" in path.parts or "dist-packages" in path.parts
 
 
-def files_below(top: Path) -> Iterator[tuple[str, Path]]:
-    """Yield a directory's files, without hidden ones (such as .env and .git), caches and virtual environments."""
-    for path in sorted(top.iterdir()):
-        if path.name.startswith(".") or path.name.endswith(CHANGING_FILES):
-            continue
-        if path.is_file():
-            yield path.name, path
+def project_files(project: Path) -> dict[str, Path]:
+    """Return the files that the joule program chooses."""
+    os.scandir(project).close()  # raises the usual OSError for a wrong path
+    names = os.fsdecode(base64.b64decode(call(["__project-files"], project)["names"]))
+    return {name: project / name for name in names.split("\0") if name}
+
+
+def modules_below(package: str, top: Path) -> Iterator[tuple[str, Path]]:
+    """Yield a package's Python files, without hidden ones and those of virtual environments."""
+    for path in top.glob("[!.]*"):
+        if path.suffix == ".py" and path.is_file():
+            yield f"{package}/{path.name}", path
         elif path.is_dir() and not path.is_symlink() and not is_generated(path):
-            yield from ((f"{path.name}/{name}", file) for name, file in files_below(path))
+            yield from modules_below(f"{package}/{path.name}", path)
 
 
 def is_generated(directory: Path) -> bool:

@@ -158,6 +158,23 @@ def test_a_projects_jouleignore_reaches_the_upload_and_spares_the_function() -> 
     assert rules == ["*.py", "!/joule", "!/joule/**", "!/joule_function.py"]
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16-le", "utf-16-be"])
+def test_ignored_files_are_neither_hashed_nor_copied(encoding: str) -> None:
+    script = "import pathlib\n@send\ndef work(n): pass\nbundle(work, pathlib.Path('user'))"
+    mark = "\ufeff" if "16" in encoding else ""
+    Path("user").mkdir()
+    Path("user/.jouleignore").write_bytes(f"{mark}data/\r\n*.csv\r\n".encode(encoding))
+    odd = ["caf\udce9", "x\ny", "a\\b"] if sys.platform == "linux" else []
+    first = bundle(script, dict.fromkeys(["data/x", "a.csv", *odd], "1"))
+    assert sent(first) == {".jouleignore", "main.py", *odd}
+    assert bundle(script, {"data/x": "changed"}) == first
+
+
+def test_a_missing_project_is_an_os_error() -> None:
+    with pytest.raises(RuntimeError, match="FileNotFoundError"):
+        bundle("import pathlib\n@send\ndef work(n): pass\nbundle(work, pathlib.Path('none'))")
+
+
 def test_only_a_change_of_the_function_changes_its_fingerprint() -> None:
     script = "@send\ndef work(n): return {}\n{}\nbundle(work)"
     first = bundle(script.format(1, ""))
