@@ -2,17 +2,37 @@ package volumes
 
 import (
 	"bytes"
+	"context"
+	"crypto/x509"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/driver/testdata/hosttransfer"
+	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-// routes are the ways in which a directory comes to a user's machine.
+// These routes end in a task's /in, which has no earlier files.
+const asObjects, asProject = "objects, as with s3://", "a Python project"
+
+// routes are the ways in which a directory comes to another machine.
 var routes = map[string]func(w *world, from, to string) (refused []string, _ error){
 	"an archive, as in attached runs": func(w *world, from, to string) ([]string, error) {
 		var archive bytes.Buffer
@@ -20,11 +40,63 @@ var routes = map[string]func(w *world, from, to string) (refused []string, _ err
 		got, err := dirstream.Unpack(&archive, to, dirstream.InnerLinks)
 		return got.Refused, err
 	},
-	"a snapshot, as in detached runs and volumes": func(w *world, from, to string) ([]string, error) {
-		v := w.as(acme, nil, "work")
-		testkit.NoError(w.t, v.Put(w.t.Context(), &volume.Copy{Dir: from}))
-		return v.Get(w.t.Context(), &volume.Copy{Dir: to})
+	"a snapshot, as in detached runs and volumes": copySnapshot,
+	asObjects: func(w *world, from, to string) (refused []string, _ error) {
+		said := transferObjects(w, bucket.Out, from) + transferObjects(w, bucket.In, to)
+		for _, quoted := range regexp.MustCompile(`".*?"`).FindAllString(said, -1) {
+			refused = append(refused, testkit.Must(strconv.Unquote(quoted)))
+		}
+		slices.Sort(refused)
+		return refused, os.RemoveAll(filepath.Join(to, bucket.ExitCodeFile))
 	},
+	asProject: func(w *world, from, to string) ([]string, error) {
+		bundle := w.t.TempDir()
+		for _, name := range testkit.Must(filetree.ProjectFiles(from, filetree.OneOf(nil))) { // as the library's Bundle.write does
+			source, target := testkit.Must(filepath.EvalSymlinks(filepath.Join(from, name))), filepath.Join(bundle, name)
+			testkit.NoError(w.t, os.MkdirAll(filepath.Dir(target), 0o755), os.Link(source, target))
+		}
+		return copySnapshot(w, bundle, to)
+	},
+}
+
+func copySnapshot(w *world, from, to string) ([]string, error) {
+	v := w.as(acme, nil, "work")
+	testkit.NoError(w.t, v.Put(w.t.Context(), &volume.Copy{Dir: from}))
+	return v.Get(w.t.Context(), &volume.Copy{Dir: to})
+}
+
+// transferObjects runs hostd's transfers for a task whose /in or /out is dir, and returns the task's log.
+func transferObjects(w *world, area, dir string) (said string) {
+	config := batchinit.Config{BucketIn: area == bucket.In, BucketOut: area == bucket.Out}
+	grant := bucket.Grant{Areas: bucket.Areas{area: {Bucket: "lab", Prefix: "results/"}}}
+	run := &hosttransfer.Run{Config: config, StateFile: w.t.TempDir() + "/state", Log: slog.New(slog.DiscardHandler),
+		Ended: func() bool { return true }, Stopping: func() bool { return false }, Transport: func(*x509.CertPool) http.RoundTripper { return w.s3 }}
+	run.VolumeStep = func(context.Context, []byte) (*joulev1.VolumeStepResult, error) {
+		return &joulev1.VolumeStepResult{}, nil
+	}
+	run.Sign = func(_ context.Context, encoded []byte) (*joulev1.SignBucketRequestsResponse, error) {
+		wanted, resp := &joulev1.BucketRequests{}, &joulev1.SignBucketRequestsResponse{}
+		err := proto.Unmarshal(encoded, wanted)
+		for _, r := range wanted.Requests {
+			resp.Requests = append(resp.Requests, testkit.Must(grant.Sign(&w.key, r, time.Now())))
+		}
+		return resp, err
+	}
+	run.Request = func(_ context.Context, verb, argument string, in io.Reader, out io.Writer) (err error) {
+		switch verb {
+		case batchinit.GetPlain:
+			err = dirstream.PackPlain(out, dir)
+		case batchinit.PutPieces:
+			err = dirstream.UnpackPieces(in, dir)
+		case batchinit.ExitCode:
+			_, err = io.WriteString(out, "0")
+		case batchinit.Say:
+			said += argument
+		}
+		return err
+	}
+	run.Do(w.t.Context())
+	return said
 }
 
 func shellIn(t *testing.T, dir, script string) string {
@@ -48,7 +120,18 @@ func TestR6_EveryRouteGivesTheSameFiles(t *testing.T) {
 		hub      = `mkdir -p blobs snapshots/main; echo w >blobs/5e; ln -s ../../blobs/5e snapshots/main/model; ln -s .. blobs/up`
 		names    = `d=$(printf 'caf\351'); mkdir $d empty; for n in "$d/$d" 'a\b' -rf 'c: *' "$(printf 'x\ny')" $(printf %0255d 0); do echo 1 >"./$n"; done; chmod +x ./-rf`
 		earlier  = `echo old >a; ln -s a b; echo old >c; mkdir z; echo mine >z/mine`
+		clutter  = `mkdir -p .git env conda/conda-meta d/__pycache__ node_modules; for n in .env .git/x env/pyvenv.cfg conda/conda-meta/x ` +
+			`d/__pycache__/x node_modules/x a.ipynb d/a.log nohup.out d/node_modules; do echo 1 >$n; done`
 	)
+	// A bucket has no empty directories, and its keys are UTF-8. A project has only files, and copies those that links name.
+	exceptions := map[[2]string]struct{ want, refused string }{
+		{asObjects, "odd names"}:           {names + `; rm -r $d empty`, "caf\xe9/caf\xe9"},
+		{asObjects, "links that lead out"}: {`ln -s . c`, "a d/b e"},
+		{asProject, "odd names"}:           {want: names + `; rmdir empty`},
+		{asProject, "links that lead out"}: {},
+		{asProject, "a model's cache"}:     {want: hub + `; rm blobs/up; cp --remove-destination blobs/5e snapshots/main/model`},
+		{asProject, "clutter"}:             {want: `mkdir d; echo 1 >d/node_modules`},
+	}
 	for name, c := range map[string]struct {
 		sent, had, want, refused string
 		fails                    bool
@@ -56,6 +139,7 @@ func TestR6_EveryRouteGivesTheSameFiles(t *testing.T) {
 		"a model's cache":            {sent: hub, want: hub},
 		"the same again":             {sent: hub, had: hub, want: hub},
 		"odd names":                  {sent: names, want: names},
+		"clutter":                    {sent: clutter, want: clutter},
 		"pipes":                      {sent: `mkfifo p`},
 		"links that lead out":        {sent: `mkdir d; ln -s /etc a; ln -s ../.. d/b; ln -s . c; ln -s c/.. e`, want: `mkdir d; ln -s . c`, refused: "a d/b e"},
 		"other files stay":           {sent: `echo new >b`, had: earlier, want: earlier + `; rm b; echo new >b`},
@@ -68,6 +152,16 @@ func TestR6_EveryRouteGivesTheSameFiles(t *testing.T) {
 		"the user's link that leads out": {sent: `echo new >a; mkdir d; echo new >d/x`, had: `ln -s .. d`, want: `ln -s .. d`, fails: true},
 	} {
 		for route, copyDir := range routes {
+			if c.had != "" && (route == asObjects || route == asProject) {
+				continue
+			}
+			c := c
+			if e, found := exceptions[[2]string{route, name}]; found {
+				c.want, c.refused = e.want, e.refused
+			}
+			if route == asObjects { // a bucket doesn't say which objects are programs
+				c.want += "\nchmod -R 755 ."
+			}
 			t.Run(name+" in "+route, func(t *testing.T) {
 				to := treeOf(t, c.had)
 				refused, err := copyDir(newWorld(t), treeOf(t, c.sent), to)
