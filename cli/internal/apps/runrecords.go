@@ -126,16 +126,23 @@ func showRuns(in *frame.Invocation) error {
 	if len(found.Runs) == 0 {
 		in.Hint("there are no runs: `joule run IMAGE COMMAND` starts one")
 	}
-	err = in.Result(found, 0, func(w io.Writer) error {
-		if in.Arg(0) != "" && len(found.Runs) == 1 {
-			return writeRun(w, found.Runs[0])
-		}
-		return writeRuns(w, found.Runs)
-	})
+	err = in.Result(found, 0, func(w io.Writer) error { return writeFound(w, in.Arg(0), found.Runs) })
 	if err == nil && found.NextPageToken != 0 {
 		err = in.Incomplete("these are the newest %d: --limit shows more", len(found.Runs))
 	}
 	return err
+}
+
+// writeFound shows the details of a name's newest run, and then its earlier runs. A label's runs are only listed.
+func writeFound(w io.Writer, name string, runs []*joulev1.Run) error {
+	if name == "" || slices.ContainsFunc(runs, func(run *joulev1.Run) bool { return run.Name != runs[0].Name }) {
+		return writeRuns(w, runs)
+	}
+	if err := writeRun(w, runs[0]); err != nil || len(runs) == 1 {
+		return err
+	}
+	_, _ = fmt.Fprintln(w, "\nEarlier runs of this name:") // the table's write fails too
+	return writeRuns(w, runs[1:])
 }
 
 func stateText(run *joulev1.Run) string { return strings.TrimSuffix(run.State+": "+run.Detail, ": ") }
