@@ -84,7 +84,7 @@ func (d *Deployment) awaitRelease(ctx context.Context, id string, since uint64, 
 			}
 			alloc = a.ID
 			run := &joulev1.Run{}
-			runjudge.Judge(run, runjudge.Facts{Job: runjudge.Withdrawn, Allocs: []*api.AllocationListStub{a}}) // it gets one attempt
+			runjudge.Judge(run, runjudge.Facts{Job: runjudge.Abandoned, Allocs: []*api.AllocationListStub{a}}) // it gets one attempt
 			if run.State == joulev1.RunSucceeded {
 				return alloc, nil
 			}

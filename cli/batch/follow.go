@@ -158,7 +158,7 @@ func (f *follower) judge(ctx context.Context) (job *api.Job, err error) {
 		facts.Job = runjudge.StateOf(job)
 	}
 	if f.gaveUp {
-		facts.Job = runjudge.Withdrawn
+		facts.Job = runjudge.Abandoned
 	}
 	facts.Allocs, err = f.allocations(ctx)
 	if err != nil {
@@ -250,7 +250,7 @@ func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) erro
 	if why := runjudge.QueueReason(job.Meta[runjudge.QueuedMeta]); why != "" {
 		const emptyQueueWait = 3 * time.Second // every writer passes through the queue
 		if time.Since(f.waitingSince) > emptyQueueWait {
-			f.printStatus("%s waits: %s", f.name, why)
+			f.printStatus("%s waits: %s. `joule runs %[1]s` names the run ahead of it", f.name, why)
 		}
 		return nil
 	}

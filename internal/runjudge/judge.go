@@ -43,6 +43,7 @@ const (
 	Withdrawn JobState = iota // it was stopped or removed, or another run has taken its name
 	Live                      // it has an allocation, or Nomad is looking for a host
 	Dead                      // Nomad places it again only if it is submitted again
+	Abandoned                 // nobody has stopped it, but nobody will submit it again
 )
 
 // StateOf returns the state of a job that Nomad has returned, or of nil.
@@ -181,7 +182,7 @@ func (f *Facts) awaitsOtherHost(last *joulev1.RunAttempt) bool {
 // goesOn reports whether a run will get another attempt. An attached run relies on its client, which may be gone.
 func (f *Facts) goesOn(v Verdict) bool {
 	switch {
-	case f.Job == Withdrawn || isFinal(v.Attempt):
+	case f.Job == Withdrawn || f.Job == Abandoned || isFinal(v.Attempt):
 		return false
 	case f.Job == Live:
 		return true
@@ -191,9 +192,19 @@ func (f *Facts) goesOn(v Verdict) bool {
 	return f.awaitsOtherHost(v.Attempt)
 }
 
+// wasStoppedBetweenAttempts reports whether a run would have gone on after a failed attempt, had it not been stopped.
+func (f *Facts) wasStoppedBetweenAttempts(run *joulev1.Run, v Verdict) bool {
+	if v.Attempt == nil || stateAfter(v.Attempt) != joulev1.RunFailed {
+		return false
+	}
+	isRecorded := run.Cause == joulev1.RunCauseStopped && run.EndedUnixMs == v.Attempt.EndedUnixMs
+	return isRecorded || f.Job == Withdrawn && f.canGoOn(run, v)
+}
+
 func (f *Facts) setState(run *joulev1.Run, v Verdict) {
 	last, endedBefore := v.Attempt, run.EndedUnixMs
 	isUnderWay := last != nil && last.Cause == ""
+	wasStopped := f.wasStoppedBetweenAttempts(run, v)
 	run.Cause, run.Detail, run.ExitCode, run.EndedUnixMs = "", "", nil, 0
 	switch {
 	case isUnderWay && last.StartedUnixMs != 0:
@@ -205,6 +216,9 @@ func (f *Facts) setState(run *joulev1.Run, v Verdict) {
 	case last == nil:
 		run.State, run.Cause, run.Detail = joulev1.RunStopped, joulev1.RunCauseStopped, "it was stopped before it had a host"
 		run.EndedUnixMs = cmp.Or(endedBefore, f.Now.UnixMilli())
+	case wasStopped:
+		run.State, run.Cause, run.Detail = joulev1.RunStopped, joulev1.RunCauseStopped, "it was stopped before its next attempt: "+last.Detail
+		run.EndedUnixMs = last.EndedUnixMs
 	default:
 		run.State, run.Cause, run.Detail = stateAfter(last), last.Cause, last.Detail
 		run.ExitCode, run.EndedUnixMs = last.ExitCode, last.EndedUnixMs

@@ -2,7 +2,10 @@ package runs
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -65,11 +69,34 @@ func (r *Records) writers(ctx context.Context, namespace string) ([]*api.JobList
 	if jobs == nil { // other errors are those of single records
 		return nil, err
 	}
+	return r.keepWriters(jobs), nil
+}
+
+func (r *Records) keepWriters(jobs []*api.JobListStub) []*api.JobListStub {
 	return slices.DeleteFunc(jobs, func(job *api.JobListStub) bool {
 		seen, _ := r.lastSeen(nomad.JobID{Namespace: job.Namespace, ID: job.ID})
 		isStopped := job.Stop && seen.index == job.ModifyIndex && !seen.hasLease // its host may never report the task's end
 		return !isRun(job) || len(writtenVolumes(job.Meta)) == 0 || r.endOf(job) != nil || isStopped
-	}), nil
+	})
+}
+
+// queueAdvice names the run that a queued run waits for: a writer of one of its volumes, or else the first that waits for one.
+func queueAdvice(run *joulev1.Run, writers []*api.JobListStub) string {
+	own := slices.IndexFunc(writers, func(job *api.JobListStub) bool { return job.ID == run.Name && job.Meta[nomad.RunMeta] == run.Id })
+	if own < 0 || !isQueued(writers[own]) {
+		return ""
+	}
+	names, ahead := writtenVolumes(writers[own].Meta), ""
+	for i, job := range writers {
+		isAhead := !isQueued(job) || i < own && ahead == ""
+		if isAhead && slices.ContainsFunc(writtenVolumes(job.Meta), func(name string) bool { return slices.Contains(names, name) }) {
+			ahead = job.ID
+		}
+	}
+	if ahead == "" {
+		return ""
+	}
+	return fmt.Sprintf(". It waits for %s, which keeps its turn even without a host: see `joule runs %[1]s`, or end it with `joule stop %[1]s`", ahead)
 }
 
 // nextWriters returns the queued runs whose turn has come. A list of jobs that has a run also has every run ahead of it,
@@ -113,9 +140,17 @@ func (r *Records) release(ctx context.Context, listed *api.JobListStub) error {
 	return r.register(ctx, job, listed.JobModifyIndex)
 }
 
-// register submits a changed job. It does nothing if somebody else, such as another server, has changed the job first.
+// register submits a job's changed metadata and constraints. It does nothing if somebody else, such as another server,
+// has changed the job first.
 func (r *Records) register(ctx context.Context, job *api.Job, index uint64) error {
-	_, _, err := r.nomad.Jobs().EnforceRegister(job, index, write(ctx, *job.Namespace))
+	var fields map[string]json.RawMessage // keeps those of a newer Nomad
+	if _, err := r.nomad.Raw().Query("/v1/job/"+url.PathEscape(*job.ID), &fields, query(ctx, *job.Namespace)); err != nil {
+		return err
+	}
+	fields["Meta"], _ = json.Marshal(job.Meta) // strings can't fail
+	fields["Constraints"], _ = json.Marshal(job.Constraints)
+	request := map[string]any{"Job": fields, "EnforceIndex": true, "JobModifyIndex": index}
+	_, err := r.nomad.Raw().Write("/v1/jobs", request, &api.JobRegisterResponse{}, write(ctx, *job.Namespace))
 	if err != nil && strings.Contains(err.Error(), api.RegisterEnforceIndexErrPrefix) {
 		return nil
 	}

@@ -56,7 +56,8 @@ func New(client *api.Client, l Ledger, log *slog.Logger) *Records {
 func (r *Records) List(ctx context.Context, namespace string, req *joulev1.ListRunsRequest) (*joulev1.ListRunsResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	if _, err := r.sync(ctx, namespace); err != nil {
+	jobs, err := r.sync(ctx, namespace)
+	if err != nil {
 		return nil, err
 	}
 	entries, err := r.find(ctx, namespace, req.Name)
@@ -77,6 +78,10 @@ func (r *Records) List(ctx context.Context, namespace string, req *joulev1.ListR
 		out.NextPageToken = entries[len(entries)-1].CreateIndex
 	}
 	out.Runs, err = r.read(ctx, entries, req.WithJob)
+	writers := r.keepWriters(jobs)
+	for _, run := range out.Runs {
+		run.Detail += queueAdvice(run, writers) // not in the record, because it changes with other runs
+	}
 	return out, err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -101,6 +102,16 @@ func TestRecordsInARealNomad(t *testing.T) {
 		testkit.NoError(t, c.round(t.Context(), jobs, time.Now().Add(keepFor+time.Hour)))
 		wants("", "third123 waiting, second12 waiting")
 	})
+
+	writer := runJob("sweep/writer", "writer12").SetMeta(volume.Meta, "x:/x")
+	writer.Namespace = new("acme")
+	testkit.NoError(t, records.Enqueue(t.Context(), writer))
+	submit("acme", writer)
+	testkit.NoError(t, records.advance(t.Context(), "acme"))
+	released, _, err := client.Jobs().Info(*writer.ID, query(t.Context(), "acme"))
+	if err != nil || *released.Version != 1 || len(released.Constraints) > 0 {
+		t.Errorf("a volume's only writer stays queued: %+v, %v", released, err)
+	}
 
 	client.SetSecretID("")
 	if _, err := records.List(t.Context(), "acme", &joulev1.ListRunsRequest{PageSize: 1}); !errors.Is(err, nomad.ErrForbidden) {

@@ -208,7 +208,7 @@ func (r *Records) judge(ctx context.Context, namespace string, rec *record, o *o
 	if statusOf(err) != http.StatusForbidden {
 		return nil
 	}
-	rec.run, o.job.Stop = before, new(true)
+	rec.run, o.isRefused = before, true
 	return r.judge(ctx, namespace, rec, o)
 }
 
@@ -244,13 +244,14 @@ func (r *Records) recordsOf(ctx context.Context, job nomad.JobID) (map[string]*r
 
 // observation is what Nomad has of one run.
 type observation struct {
-	id       string
-	job      *api.Job // nil: it was removed, or another run has taken its name
-	spec     *api.Job // job, or else the job of one of its allocations; nil: it isn't known
-	allocs   []allocation
-	unplaced string  // why it finds no host
-	hasLease bool    // an open one; update sets it
-	report   *Report // that has just arrived; may be nil
+	id        string
+	job       *api.Job // nil: it was removed, or another run has taken its name
+	spec      *api.Job // job, or else the job of one of its allocations; nil: it isn't known
+	allocs    []allocation
+	unplaced  string  // why it finds no host
+	hasLease  bool    // an open one; update sets it
+	isRefused bool    // Nomad forbids this server to submit the job again
+	report    *Report // that has just arrived; may be nil
 }
 
 type allocation struct {

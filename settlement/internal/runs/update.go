@@ -24,6 +24,9 @@ const (
 // update applies an observation to a run. It reports whether the run is settled, and whether its job must be submitted again.
 func update(l *ledger.Ledger, namespace string, run *joulev1.Run, o *observation, now time.Time) (settled, resubmit bool) {
 	facts := runjudge.Facts{Job: runjudge.StateOf(o.job), Unplaced: o.unplaced, Now: now, LeaseCauses: map[string]string{}}
+	if o.isRefused || facts.Job == runjudge.Dead && isForgotten(run, o, now) {
+		facts.Job = runjudge.Abandoned
+	}
 	if o.spec != nil {
 		describe(run, o.spec)
 		needs := nomad.NeedsOfRun(o.spec)
@@ -46,6 +49,12 @@ func update(l *ledger.Ledger, namespace string, run *joulev1.Run, o *observation
 	shorten(run)
 	o.hasLease = !updateCharges(l, run)
 	return !o.hasLease && run.HasEnded(), verdict.Resubmit && facts.Detached
+}
+
+// isForgotten reports whether a run has no record, and ended so long ago that its customer expects no further attempt.
+func isForgotten(run *joulev1.Run, o *observation, now time.Time) bool {
+	const expectedFor = 10 * time.Minute
+	return run.State == "" && len(o.allocs) > 0 && now.Sub(time.Unix(0, o.allocs[len(o.allocs)-1].ModifyTime)) > expectedFor
 }
 
 // causeInLedger says why the servers have stopped an attempt's task; "" if they haven't.

@@ -130,25 +130,42 @@ func TestTheLargestRecordFitsAVariable(t *testing.T) {
 
 func TestR4_ARunGoesOnIfItsSilentHostHasLostTheLease(t *testing.T) {
 	for reason, goesOn := range map[ledger.CloseReason]bool{ledger.CloseHostLost: true, ledger.CloseOperator: false} {
-		l := ledger.New()
-		for i, cmd := range []ledger.Command{
-			&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD},
-			&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"},
-			&ledger.SetRate{NUSDPerJoule: 1e9},
-			&ledger.CreateSupplier{Name: "lab"},
-			&ledger.EnrollHost{Name: "h1", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}},
-			&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 1e9}},
-			&ledger.OpenLease{Host: "h1", Namespace: "acme", Job: "j", Group: "run", Task: "main", Alloc: "a", Invocation: "i"},
-			&ledger.CloseLease{Lease: 1, Reason: reason},
-		} {
-			result := l.Apply(1, &ledger.Envelope{Key: fmt.Sprint(i), Command: cmd})
-			testkit.NoError(t, result.Err())
-		}
+		l := ledgerAfter(t, &ledger.CloseLease{Lease: 1, Reason: reason})
 		job, stub := runJob("j", "id"), ended(0, &api.TaskEvent{Type: api.TaskTerminated, Message: "stopped: the settlement cluster has closed the lease"})
 		stub.ID = "a"
 		_, resubmit := update(l, "acme", &joulev1.Run{Name: "j"}, &observation{job: job, spec: job, allocs: []allocation{{stub, job}}}, time.Now())
 		if resubmit != goesOn {
 			t.Errorf("%v: got resubmit %v", reason, resubmit)
+		}
+	}
+}
+
+// ledgerAfter returns a ledger with a lease for allocation a of job j, after one more command.
+func ledgerAfter(t *testing.T, last ledger.Command) *ledger.Ledger {
+	l := ledger.New()
+	for i, cmd := range []ledger.Command{
+		&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD},
+		&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"},
+		&ledger.SetRate{NUSDPerJoule: 1e9},
+		&ledger.CreateSupplier{Name: "lab"},
+		&ledger.EnrollHost{Name: "h1", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}},
+		&ledger.SetOffer{Host: "h1", Prices: ledger.Prices{Base: 1e9}},
+		&ledger.OpenLease{Host: "h1", Namespace: "acme", Job: "j", Group: "run", Task: "main", Alloc: "a", Invocation: "i"},
+		last,
+	} {
+		result := l.Apply(1, &ledger.Envelope{Key: fmt.Sprint(i), Command: cmd})
+		testkit.NoError(t, result.Err())
+	}
+	return l
+}
+
+func TestR4_AHostCannotUndoAnOperatorsStop(t *testing.T) {
+	for _, stop := range []ledger.Command{&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator}, &ledger.SuspendCustomer{Customer: "acme", Why: "abuse"}} {
+		run, job, stub := &joulev1.Run{Name: "j"}, runJob("j", "id"), ended(0, interrupted)
+		stub.ID = "a"
+		_, resubmit := update(ledgerAfter(t, stop), "acme", run, &observation{job: job, spec: job, allocs: []allocation{{stub, job}}}, time.Now())
+		if resubmit || run.Cause != joulev1.RunCauseStopped {
+			t.Errorf("%T: got %v, resubmit %v", stop, run, resubmit)
 		}
 	}
 }

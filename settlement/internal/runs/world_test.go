@@ -38,6 +38,13 @@ type world struct {
 	vars       map[string]*api.Variable
 	unplaced   string // the constraint that rules out all hosts
 	isReadOnly bool   // the server's token can't submit jobs
+	newField   string // of the job that was submitted last
+}
+
+// newerJob has a field that this program doesn't know.
+type newerJob struct {
+	api.Job
+	NewField string
 }
 
 func newWorld(t *testing.T) *world {
@@ -67,10 +74,10 @@ func (w *world) answer(r *http.Request) any {
 	list := []any{}
 	switch {
 	case base == "jobs" && r.Method == http.MethodPut:
-		var req api.JobRegisterRequest
+		var req struct{ Job newerJob }
 		testkit.NoError(w.t, json.NewDecoder(r.Body).Decode(&req))
 		req.Job.JobModifyIndex = new(w.index)
-		w.jobs[*req.Job.ID] = req.Job
+		w.jobs[*req.Job.ID], w.newField = &req.Job.Job, req.Job.NewField
 		w.setStatus(*req.Job.ID, "pending")
 		return struct{}{}
 	case base == "jobs":
@@ -89,7 +96,7 @@ func (w *world) answer(r *http.Request) any {
 		metric := &api.AllocationMetric{NodesEvaluated: 1, ConstraintFiltered: map[string]int{w.unplaced: 1}}
 		list = append(list, api.Evaluation{ModifyIndex: w.index, FailedTGAllocs: map[string]*api.AllocationMetric{"run": metric}})
 	case dir == "/v1/job/":
-		return w.jobs[base]
+		return newerJob{*w.jobs[base], w.newField}
 	case dir == "/v1/allocation/":
 		return api.Allocation{Job: w.jobs[base[:len(base)-1]]}
 	case r.Method == http.MethodPut:
@@ -112,7 +119,9 @@ func (w *world) setStatus(job, status string) {
 func (w *world) submit(name, mounts string) {
 	job := runJob(name, "id-"+name).SetMeta(volume.Meta, mounts)
 	job.Namespace = new("acme")
-	testkit.NoError(w.t, w.Enqueue(w.t.Context(), job), w.register(w.t.Context(), job, 0))
+	testkit.NoError(w.t, w.Enqueue(w.t.Context(), job))
+	_, _, err := w.nomad.Jobs().Register(job, nil)
+	testkit.NoError(w.t, err)
 }
 
 // end gives a job an allocation that has ended.
@@ -142,6 +151,14 @@ func (w *world) wantPlaceable(when, want string) {
 	}
 }
 
+func (w *world) wantQueued(name, volumes, ahead string) {
+	w.t.Helper()
+	got := w.run(name).Detail
+	if !strings.HasPrefix(got, runjudge.QueueReason(volumes)) || !strings.HasSuffix(got, "`joule stop "+ahead+"`") {
+		w.t.Errorf("%s says %q, want it to wait for %s", name, got, ahead)
+	}
+}
+
 var interrupted = &api.TaskEvent{Type: api.TaskTerminated, Message: "the host restarted (code: interrupted)"}
 
 func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
@@ -153,9 +170,8 @@ func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
 		w.submit("y", "y:/y")
 		w.submit("other", "z:/z,x:/x:ro")
 		w.wantPlaceable("at first", "first other")
-		if got := w.run("y").Detail; got != runjudge.QueueReason("y") {
-			t.Errorf("a queued run says %q", got)
-		}
+		w.wantQueued("y", "y", "xy")
+		w.wantQueued("yx", "y, x", "first")
 		w.end("other", exited(0))
 		w.end("first", interrupted)
 		w.wantPlaceable("during a move", "first")
@@ -165,6 +181,7 @@ func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
 		w.wantPlaceable("on the next host", "first")
 		w.end("first", exited(3))
 		w.wantPlaceable("after the first", "xy")
+		w.wantQueued("yx", "y, x", "xy")
 		w.jobs["yx"].Stop = new(true)
 		w.setStatus("yx", "dead")
 		w.end("xy", exited(0))
@@ -263,4 +280,57 @@ func TestR4_AHungHostDoesNotBlockTheQueue(t *testing.T) {
 	w.end("first", exited(0))
 	w.jobs["first"].Stop, w.allocs["first"][0].ClientStatus = new(true), api.AllocClientStatusRunning
 	w.wantPlaceable("once the stopped run has no lease", "second")
+}
+
+func TestR4_AnOldJobWithoutARecordStaysDead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.submit("recorded", "")
+		w.wantPlaceable("at first", "recorded")
+		w.submit("old", "")
+		w.end("old", interrupted)
+		w.end("recorded", interrupted)
+		<-time.After(3 * time.Hour)
+		w.submit("recent", "")
+		w.end("recent", interrupted)
+		w.wantPlaceable("hours later", "recent recorded")
+		w.setStatus("old", "dead")
+		w.wantPlaceable("once it has a record", "recent recorded")
+		w.jobs["old"].Stop = new(true)
+		w.setStatus("old", "dead")
+		if run := w.run("old"); run.Cause != joulev1.RunCauseHostLost {
+			t.Errorf("a stop after its end makes it %v", run)
+		}
+	})
+}
+
+func TestR4_AStopBetweenAttemptsIsRecordedAsAStop(t *testing.T) {
+	for name, stop := range map[string]func(*api.Job){
+		"joule stop":            func(job *api.Job) { job.Stop = new(true) },
+		"a count of 0 in Nomad": func(job *api.Job) { job.TaskGroups[0].Count = new(0) },
+	} {
+		w := newWorld(t)
+		w.submit("j", "")
+		w.end("j", interrupted)
+		stop(w.jobs["j"])
+		for range 2 {
+			w.setStatus("j", "dead")
+			w.wantPlaceable(name, "")
+			if run := w.run("j"); run.State != joulev1.RunStopped || run.Cause != joulev1.RunCauseStopped || run.Attempts[0].Cause != joulev1.RunCauseHostLost {
+				t.Errorf("%s: got %v", name, run)
+			}
+		}
+	}
+}
+
+func TestASubmissionKeepsANewerNomadsFields(t *testing.T) {
+	w := newWorld(t)
+	w.submit("j", "x:/x")
+	w.newField = "set"
+	w.wantPlaceable("in its turn", "j")
+	w.end("j", interrupted)
+	w.wantPlaceable("after a restart of its host", "j")
+	if w.newField == "" {
+		t.Error("the field is lost")
+	}
 }
