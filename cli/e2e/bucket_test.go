@@ -223,6 +223,7 @@ for step in 1 2 3; do
   [ $step -le ${last:-0} ] && continue
   rm -rf new; mkdir new
   cat step-$((step - 1))/state /in/large "/in/d/a b+c" 2>/dev/null | md5sum >new/state
+  mkdir -p /work; cp new/state /work/$step
   mv new step-$step; rm -rf step-$((step - 1))
   echo took step $step
   [ -n "$PAUSE" ] && [ $step != 3 ] && sleep 3600
@@ -244,9 +245,12 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 	defer hook.Close()
 	hookKey := filepath.Join(t.TempDir(), "key")
 	succeed(t, os.WriteFile(hookKey, []byte(rand.Text()+rand.Text()), 0o600))
-	f := ownCluster(t, devcluster.Config{Reachable: []string{b.addr},
+	volumes, err := devcluster.ServeVolumes(t.TempDir())
+	succeed(t, err)
+	t.Cleanup(func() { _ = volumes.Close() })
+	f := ownCluster(t, devcluster.Config{Reachable: []string{b.addr, volumes.Addr},
 		Hosts:       append(devcluster.TwoHosts(), devcluster.HostSpec{Name: "crowd-2", Supplier: "attic", Class: "crowd"}),
-		ServerExtra: loopbackBuckets + fmt.Sprintf("notify {\n  webhook {\n    key_file = %q\n    allow_networks = [\"127.0.0.1/32\"]\n  }\n}\n", hookKey)})
+		ServerExtra: loopbackBuckets + volumes.Block + fmt.Sprintf("notify {\n  webhook {\n    key_file = %q\n    allow_networks = [\"127.0.0.1/32\"]\n  }\n}\n", hookKey)})
 	c := newCustomer(t, f)
 	c.env = append(c.env, b.env...)
 	c.types(0, "", "notify", "add", "webhook", hook.URL)
@@ -265,7 +269,7 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 		t.Fatalf("an undisturbed run read %q and wrote %v", inputs, want)
 	}
 
-	c.types(0, "no host gets.*rough\n$", run("rough", "--detach", "--env", "PAUSE=1")...)
+	c.types(0, "no host gets.*rough\n$", run("rough", "--detach", "--env", "PAUSE=1", "--volume", "rough:/work")...)
 	for _, step := range []string{"step-1/state", "step-2/state"} {
 		b.awaitCheckpoint("rough/ckpt/", step)
 		h := f.hostOfRun(t, "rough")
@@ -285,6 +289,7 @@ func TestDetachedRunOutlivesItsHosts(t *testing.T) {
 		t.Errorf("got %v, want the undisturbed run's %v", got, want)
 	}
 	c.soonSees("resuming from checkpoint-", "logs", "rough")
+	c.types(0, `rough .* 3 +108 B`, "volume", "list") // a file from each host
 
 	t.Run("refusals", func(t *testing.T) {
 		c := *c

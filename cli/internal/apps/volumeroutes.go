@@ -116,6 +116,7 @@ func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) aft
 	o.RescueVolume = run.mount.String()
 	o.FetchRescued = func(job, alloc string, checkpointNames []string) error {
 		wasNeeded, run.mustHaveFiles, run.to.CheckpointNames = true, true, checkpointNames
+		in.CLI.Context = context.WithoutCancel(in.CLI.Context) // results arrive after Ctrl-C too
 		vs, err := dialVolumesOfRun(in, o)
 		if err != nil {
 			return err

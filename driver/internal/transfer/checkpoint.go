@@ -55,6 +55,9 @@ func (r *Run) restoreCheckpoint(ctx context.Context) error {
 			break
 		}
 		r.say(ctx, "%s is damaged: %v", archive.Key, err)
+		if r.spansBuckets() {
+			r.say(ctx, "the volumes keep their newest snapshots, so they are newer than any earlier checkpoint")
+		}
 	}
 	if err == nil && r.state.SavesOut {
 		r.state.SavedOut, err = r.ask(ctx, batchinit.Fingerprint, batchinit.OutDir)
@@ -277,6 +280,11 @@ func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (e
 	if err != nil {
 		return err
 	}
+	if r.hasOlderInit && o == ownCheckpoint && !r.state.VolumesStored { // the checkpoint must not get ahead of the volumes
+		if _, err := r.saveMoment(ctx, r.savedVolumes(false), false); err != nil {
+			return err
+		}
+	}
 	r.state.InDoubt = true
 	if err := r.save(); err != nil {
 		return err
@@ -297,5 +305,7 @@ func (r *Run) dropArchiveUpload(ctx context.Context) {
 		o = object{bucket.SavedOut, r.state.UploadSlot}
 	}
 	r.s3.abortUpload(ctx, o, r.state.CheckpointUpload)
-	r.state.CheckpointUpload = ""
+	if ctx.Err() == nil { // otherwise the next save aborts it
+		r.state.CheckpointUpload = ""
+	}
 }

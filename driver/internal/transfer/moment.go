@@ -60,7 +60,8 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 		if err := v.prepareUpload(ctx); err != nil {
 			return saved, err
 		}
-		if r.state.Checkpoint == unknownFingerprint { // a late host may still change the newest snapshots, so name all volumes
+		headMayChange := r.state.Checkpoint == unknownFingerprint || r.state.InDoubt && hasEnded // by the promotion for a late archive
+		if headMayChange {                                                                       // so even an unchanged volume needs a snapshot
 			v.Head, v.isCurrent = nil, false
 		}
 		remotes = append(remotes, &v.Volume)

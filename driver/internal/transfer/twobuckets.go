@@ -29,7 +29,7 @@ const unknownFingerprint = "unknown"
 // stagedField begins the extra field of a gzip header (RFC 1952) that lists snapshots' numbers, in 8 bytes each.
 const stagedField = "JV"
 
-// staged has the snapshots that wait for their archives, by their volumes' names.
+// staged has the salvaged snapshots that wait for their archives, by their volumes' names.
 type staged map[string]uint64
 
 func stagedIn(saved remote.Saved) staged {
@@ -126,11 +126,7 @@ func (r *Run) promote(ctx context.Context, snapshots []uint64) error {
 	if r.state.Loaded {
 		v.outlastOutages()
 	}
-	superseded, err := v.Promote(ctx, snapshots)
-	if len(superseded) > 0 {
-		r.say(ctx, "the checkpoint belongs to %s, but a later writer has started from an earlier snapshot, so files may be missing", strings.Join(superseded, ", "))
-	}
-	return err
+	return v.Promote(ctx, snapshots)
 }
 
 // promoteNamedBy promotes the snapshots that a checkpoint's archives name. The archive of /out may be zero.
@@ -170,4 +166,11 @@ func (r *Run) resolveDoubt(ctx context.Context) error {
 	r.state.SavedOut = unknownFingerprint
 	r.state.InDoubt = false
 	return r.save()
+}
+
+// resolveDoubtBriefly comes before the volumes' last save, which must not wait for the customer's bucket.
+func (r *Run) resolveDoubtBriefly(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_ = r.resolveDoubt(ctx) // the last checkpoint tries again
 }

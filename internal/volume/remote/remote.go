@@ -86,10 +86,13 @@ func (v *Volume) Close(ctx context.Context) error {
 	return err
 }
 
-// Promote makes salvaged snapshots of any of a task's volumes the newest. It returns those whose volumes have changed since.
-func (v *Volume) Promote(ctx context.Context, snapshots []uint64) (superseded []string, _ error) {
-	result, err := v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_PROMOTE, Snapshots: snapshots})
-	return result.GetSuperseded(), err
+// Promote makes salvaged snapshots of any of a task's volumes the newest.
+func (v *Volume) Promote(ctx context.Context, snapshots []uint64) error {
+	if v.HasBegun() && !v.canCommitAll { // the servers were rolled back to release 0.6
+		return nil
+	}
+	_, err := v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_PROMOTE, Snapshots: snapshots})
+	return err
 }
 
 // client returns one that works until ctx ends.

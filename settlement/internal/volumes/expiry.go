@@ -86,7 +86,7 @@ func (r *record) limitSnapshots() {
 	r.drop(r.Snapshots[oldest])
 }
 
-// expire drops old snapshots and idle uploads. The newest snapshot stays, unless the volume is temporary.
+// expire drops old snapshots and idle uploads. The newest snapshots stay, unless the volume is temporary.
 func (r *record) expire(keep time.Duration) {
 	r.closeUploads(func(u *upload) bool { return time.Since(u.Active) > uploadIdleMax })
 	r.Uploads = slices.DeleteFunc(r.Uploads, func(u *upload) bool { return u.IsClosed && time.Since(u.Active) > lateUploadMax })
@@ -101,7 +101,7 @@ func (r *record) expire(keep time.Duration) {
 		return
 	}
 	for _, s := range expired {
-		if s != r.head() {
+		if s != r.head() && !r.isAheadOfHead(s) {
 			r.drop(s)
 		}
 	}

@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/joulecloud/joule/internal/volume"
@@ -16,7 +15,6 @@ func (st *step) promote(ctx context.Context) error {
 		return refuse(invalid, "step.snapshots: want at most %d, from a task's host; got %d", volume.MountsMax, len(st.Snapshots))
 	}
 	return st.store.update(ctx, ownerOf(st.customer), func(c *catalog) error {
-		st.result.Superseded = nil
 		for _, m := range st.task.Mounts {
 			if !m.IsSaved() {
 				continue
@@ -44,12 +42,30 @@ func (st *step) promoteIn(c *catalog) error {
 		return refuse(conflict, "the task isn't the writer of volume %q any more", r.Name)
 	}
 	snapshot := r.Snapshots[i]
-	isPutLater := r.head().GetLeaseId() == 0 && r.head().GetCreatedUnixMs() > snapshot.CreatedUnixMs // a put has its number from its start
-	if r.head().GetId() > snapshot.Id || isPutLater {
-		st.result.Superseded = append(st.result.Superseded, fmt.Sprint(r.Name, "@", snapshot.Id))
-		return nil
+	switch {
+	case r.isAheadOfHead(snapshot):
+		snapshot.Salvaged = false
+		r.Snapshots = append(slices.Delete(r.Snapshots, i, i+1), snapshot)
+	case r.head().GetManifest() != snapshot.Manifest:
+		return refuse(conflict, "it belongs to snapshot %[2]d of volume %[1]s, which a later writer didn't start from: "+
+			"go on with `joule volume rollback %[1]s %[2]d`, or without those files after `joule volume remove %[1]s@%[2]d`", r.Name, snapshot.Id)
 	}
-	snapshot.Salvaged = false
-	r.Snapshots = append(slices.Delete(r.Snapshots, i, i+1), snapshot)
 	return nil
+}
+
+// isAheadOfHead reports whether a salvaged snapshot has the volume's latest files. A checkpoint may still need it.
+func (r *record) isAheadOfHead(s *joulev1.VolumeSnapshot) bool {
+	head := r.head()
+	isPutLater := head.GetLeaseId() == 0 && head.GetCreatedUnixMs() > s.CreatedUnixMs // a put has its number from its start
+	return s.Salvaged && s.Id > head.GetId() && !isPutLater
+}
+
+// baseOf returns the snapshot that has the most of a task's pieces. After a failed checkpoint, that is a salvaged one.
+func (r *record) baseOf(task *Task) *joulev1.VolumeSnapshot {
+	for _, s := range slices.Backward(r.Snapshots) {
+		if s.LeaseId == task.Lease && r.isAheadOfHead(s) {
+			return s
+		}
+	}
+	return r.head()
 }

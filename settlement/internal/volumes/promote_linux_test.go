@@ -95,8 +95,13 @@ func withTwoBuckets(t *testing.T, stepFile string, test func(*simulation)) {
 // awaitArchives returns when so many more archives have arrived, and hostd doesn't know of the last one yet.
 func (t *simTask) awaitArchives(count int) {
 	for count > 0 {
-		if <-t.messages == archiveArrived {
-			count--
+		select {
+		case message := <-t.messages:
+			if message == archiveArrived {
+				count--
+			}
+		case <-t.ctx.Done():
+			t.t.Fatalf("the task has ended, and %d archives are missing", count)
 		}
 	}
 }
@@ -109,6 +114,7 @@ func TestR1_ACheckpointInTheCustomersBucketDecidesItsVolumes(t *testing.T) {
 					lost := s.startTask()
 					lost.awaitArchives(archives)
 					lost.end(exitKilled)
+					s.cleanUpAfter(2 * keep)
 					s.startTask().wantSuccess()
 					s.wantPromoted()
 				})
@@ -142,31 +148,51 @@ func TestR1_APromotionCantUndoANewerSnapshot(t *testing.T) {
 			lost.end(exitKilled)
 			_, named := s.archived()
 			for _, task := range []*Task{lost.lease, s.task("cellar", "work:/work")} {
-				_, err := s.as(acme, task, "work").Promote(s.ctx, named)
-				s.refuses(err, "isn't the writer")
+				s.refuses(s.as(acme, task, "work").Promote(s.ctx, named), "isn't the writer")
 			}
-			testkit.Must(s.as(acme, s.task("cellar", "work:/work:ro"), "work").Promote(s.ctx, named))
+			testkit.NoError(s.t, s.as(acme, s.task("cellar", "work:/work:ro"), "work").Promote(s.ctx, named))
 			change(s)
-			next := s.as(acme, s.task("cellar", "work:/work"), "work")
-			testkit.NoError(s.t, next.Begin(s.ctx))
-			if superseded := testkit.Must(next.Promote(s.ctx, named)); len(superseded) != 1 {
-				s.t.Errorf("%s: got %q", name, superseded)
+			next, work := s.startTask(), slices.Max(named)
+			if exit := next.wait(); exit != batchinit.ExitIncomplete || !next.hasSaid(fmt.Sprint("joule volume rollback work ", work)) {
+				s.t.Errorf("%s: got exit code %d, or no remedy", name, exit)
 			}
 			s.has("work", 0, files{"a": "newer"})
+			testkit.Must(s.RollBack(s.ctx, acme, "work", work))
+			s.startTask().wantSuccess()
 		})
 	}
 }
 
 func TestR3_VolumesOutliveAFailureOfTheCustomersBucket(t *testing.T) {
-	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
-		task := s.startTask()
-		task.awaitArchives(4)
-		s.ownBucketRefuses.Store(true)
-		if exit := task.wait(); exit != batchinit.ExitIncomplete || !strings.Contains(task.lastReport().Detail, " work@") {
-			s.t.Errorf("got exit code %d and the report %v", exit, task.lastReport())
+	for _, status := range []int64{http.StatusForbidden, http.StatusServiceUnavailable} {
+		for _, archives := range []int{3, 4} { // within a save, and after it
+			withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+				s.config.Volumes, s.config.BucketOut = "data:/data:rw,work:/work:rw", true
+				s.quota = mib + mib/2 // for one copy of this file
+				large := operation{"overwrite", "work/large", noise(1, mib)}
+				s.steps[8] = append(s.steps[8], large)
+				task := s.startTask()
+				task.awaitArchives(archives)
+				s.ownBucketStatus.Store(status)
+				if exit := task.wait(); exit != batchinit.ExitIncomplete || !task.hasSaid(" work@") {
+					s.t.Errorf("%d: got exit code %d, or the log names no snapshot", status, exit)
+				}
+				if found := differences(s.stored(true), task.left, "checkpoint", "out"); len(found) > 0 {
+					s.t.Errorf("%d: the salvaged snapshots: %.100q", status, found)
+				}
+				s.checkMoment("the bucket", s.stored(false))
+			})
 		}
-		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
-		s.ownBucketRefuses.Store(false)
+	}
+}
+
+func TestARunResumesAtServersThatWereRolledBack(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		lost := s.startTask()
+		lost.awaitArchives(3)
+		lost.end(exitKilled)
+		lost.workers.Wait()
+		s.hasOlderServers = true
 		s.startTask().wantSuccess()
 	})
 }

@@ -74,8 +74,8 @@ type simulation struct {
 	outageKind  atomic.Int64 // its HTTP status; 0: it is silent
 	savedStep   atomic.Int64 // the most that a host has reported or resumed from
 
-	reportedStep     atomic.Int64 // the most that a host has reported before it was replaced
-	ownBucketRefuses atomic.Bool
+	reportedStep    atomic.Int64 // the most that a host has reported before it was replaced
+	ownBucketStatus atomic.Int64 // of the answers of the customer's bucket; 0: it works
 
 	record *joulev1.Run
 	allocs []*api.AllocationListStub
@@ -137,8 +137,8 @@ func (s *simulation) faultyBucket(r *http.Request) (*http.Response, error) {
 	outage := time.Until(time.Unix(0, s.outageUntil.Load()))
 	isOut := outage > 0 && strings.HasPrefix(r.URL.Path, "/lab")
 	switch {
-	case s.ownBucketRefuses.Load() && strings.HasPrefix(r.URL.Path, "/own"):
-		return answerWith(http.StatusForbidden), nil
+	case s.ownBucketStatus.Load() != 0 && strings.HasPrefix(r.URL.Path, "/own"):
+		return answerWith(int(s.ownBucketStatus.Load())), nil
 	case isOut && s.outageKind.Load() != 0:
 		return answerWith(int(s.outageKind.Load())), nil
 	case isOut:

@@ -262,6 +262,9 @@ func (t *simTask) volumeStep(ctx context.Context, encoded []byte) (_ *joulev1.Vo
 			t.takeReport(step.Files)
 			return &joulev1.VolumeStepResult{}, nil
 		}
+		if t.hasOlderServers && step.Action > joulev1.VolumeAction_VOLUME_ACTION_CLOSE {
+			return nil, refuse(invalid, "step.action: %d is unknown", step.Action)
+		}
 		life := 30 * time.Second
 		if t.strikes(dice, 20) {
 			life = between(dice, 0, 200*time.Millisecond)
@@ -335,7 +338,11 @@ type writerFunc func([]byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func (t *simTask) serve(verb, argument string, in io.Reader, out io.Writer) (err error) {
+	hadEnded := t.hasEnded.Load()
 	slowOut := writerFunc(func(p []byte) (int, error) {
+		if t.hasEnded.Load() != hadEnded {
+			return 0, errors.New("the command's end has killed the request")
+		}
 		t.idle.Reset(initPatience)
 		machine.Sleep(t.ctx, between(t.roll("write"), 0, t.writeTimeMax))
 		return out.Write(p)

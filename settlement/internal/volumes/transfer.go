@@ -225,11 +225,13 @@ func (st *step) write(ctx context.Context) error {
 		if len(r.Uploads) >= uploadsMax {
 			return refuse(conflict, "volume %q has %d unfinished uploads, which is the limit", r.Name, len(r.Uploads))
 		}
-		st.result.Upload, st.result.Snapshot, st.result.Base = c.nextNumber(), r.head(), r.head()
+		st.result.Upload, st.result.Snapshot = c.nextNumber(), r.head()
 		st.result.CanCommitAll = true
 		if st.task == nil {
 			st.result.Base = r.newestOfCustomer()
 			markUsed(st.result.Base)
+		} else {
+			st.result.Base = r.baseOf(st.task)
 		}
 		r.Uploads = append(r.Uploads, &upload{Number: st.result.Upload, Alloc: st.alloc(), Active: time.Now()})
 		return nil
