@@ -60,8 +60,8 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 		if err := v.prepareUpload(ctx); err != nil {
 			return saved, err
 		}
-		headMayChange := r.state.Checkpoint == unknownFingerprint || r.state.InDoubt && hasEnded // by the promotion for a late archive
-		if headMayChange {                                                                       // so even an unchanged volume needs a snapshot
+		// A late archive may still make another snapshot the newest. Even an unchanged volume then needs its own.
+		if r.state.Checkpoint == unknownFingerprint || v.Base.GetSalvaged() {
 			v.Head, v.isCurrent = nil, false
 		}
 		remotes = append(remotes, &v.Volume)
