@@ -118,7 +118,7 @@ func (r *Run) saveVolumes(ctx context.Context) error {
 		for !r.Ended() && machine.Sleep(ctx, pollEvery) {
 			r.reporter.commandRuns()
 		}
-		if r.Config.BucketOut { // an outage of the region's bucket must not hold back results that go to the customer's
+		if r.Config.BucketOut || r.spansBuckets() { // an outage of one bucket must not hold back what goes to the other
 			cancel()
 		}
 	}()

@@ -214,11 +214,25 @@ func TestR1_ALeasesFirstArchiveNamesEveryVolume(t *testing.T) {
 
 func TestR3_ARestartedHostdPromotesAfterALongOutage(t *testing.T) {
 	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
-		s.restartTime = 2 * time.Minute // the command ends meanwhile
+		s.config.VolumesEvery = time.Hour // so the first save is the last
 		task := s.startTask()
 		task.awaitArchives(2)
 		signal(task.restarts, struct{}{})
 		s.beginOutage(25*time.Minute, http.StatusServiceUnavailable)
 		task.wantSuccess()
+	})
+}
+
+func TestR3_AStoppedTasksVolumesDontWaitForTheCustomersBucket(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		task := s.startTask()
+		task.awaitArchives(3)
+		s.ownBucketStatus.Store(http.StatusServiceUnavailable)
+		time.Sleep(10 * time.Second)
+		task.isStopping.Store(true)
+		time.Sleep(17 * time.Second)
+		task.end(exitKilled)
+		task.workers.Wait()
+		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
 	})
 }
