@@ -37,7 +37,7 @@ func serveRun(verb, argument string) error {
 		return err
 	}
 	defer func() { _ = control.Close() }()
-	reporter := &progressReporter{control: control, files: taskFiles()}
+	reporter := &progressReporter{control: control}
 	switch verb {
 	case Start, Release, Loaded, Stored, Failed, WantInput, NotFetched:
 		_, err = fmt.Fprintln(control, verb)
@@ -136,14 +136,12 @@ func copyStdin() error {
 // progressReporter tells the init, at most once a second, that bytes are passing.
 type progressReporter struct {
 	control io.Writer
-	files   Files
 	last    time.Time
 }
 
 func (r *progressReporter) Write(p []byte) (n int, err error) {
 	if time.Since(r.last) > time.Second {
 		r.last = time.Now()
-		_ = r.files.writeJSON(progressFile, r.last) // without it, hostd may rescue what the client is fetching
 		_, err = fmt.Fprintln(r.control, progress)
 	}
 	return len(p), err

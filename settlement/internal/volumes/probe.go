@@ -42,11 +42,18 @@ func (s *Store) probe(ctx context.Context) error {
 	if err := s.probeConditions(ctx); err != nil {
 		return err
 	}
-	_, err, _ := s.probing.Do("", func() (any, error) {
+	outcome := s.probing.DoChan("", func() (any, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // other calls wait for it too
 		defer cancel()
 		return nil, s.chooseGuards(ctx)
 	})
+	var err error
+	select {
+	case result := <-outcome:
+		err = result.Err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
 	if errors.Is(err, bucket.ErrUnsafe) {
 		return refuse(closed, "the region's operator must fix or replace its bucket for volumes: %v", err)
 	}
