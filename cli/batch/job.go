@@ -170,6 +170,8 @@ func (s *Spec) addInit(job *api.Job, task *api.Task) {
 		RescueVolume: s.RescueVolume}
 	if s.RescueVolume != "" {
 		job.SetMeta(volume.RescueMeta, s.RescueVolume)
+		// A run that needs nothing from its client can move while the client sleeps.
+		config.AwaitStart = s.Stdin || slices.ContainsFunc(s.dirs(), func(d dir) bool { return d.sent })
 	}
 	if s.Mounts.AnySaved() {
 		config.VolumesEvery = s.CheckpointEvery

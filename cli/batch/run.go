@@ -230,6 +230,9 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	f.stdout.close()
 	f.stderr.close()
 	err = errors.Join(cmp.Or(context.Cause(ctx), err), stopErr)
+	if ctx.Err() != nil && f.attempt != nil { // the cause has replaced the attempt's error
+		err = errors.Join(err, f.attempt.filesErr)
+	}
 	if exit == 0 && err == nil {
 		err = s.dropSavedOut()
 	}

@@ -229,6 +229,11 @@ func TestRunCarriesEveryByte(t *testing.T) {
 			r.ends(130, "")
 			succeed(t, os.Remove(out+"/a"))
 		},
+		"missing files after Ctrl-C": func(t *testing.T) {
+			r := u.command(t, "--out", t.TempDir(), "link=../x:/out/l", "tick").until("tick")
+			succeed(t, r.Process.Signal(syscall.SIGINT))
+			r.ends(130, "were skipped")
+		},
 		"link that leads out": func(t *testing.T) { u.command(t, "--out", t.TempDir(), "link=../x:/out/l").ends(123, "were skipped") },
 		"no such directory":   func(t *testing.T) { u.command(t, "--in", t.TempDir()+"/none").ends(2, "--in") },
 		"no network":          func(t *testing.T) { u.command(t, "--network", "none", "interfaces").prints("1\n") },

@@ -12,10 +12,8 @@ import (
 const (
 	// fetchedFile appears when the client is done or gone, and says whether it has the results.
 	fetchedFile = ".joule-fetched"
-	// progressFile has the time at which a request has last moved bytes.
-	progressFile = ".joule-progress"
-	// clientIdleMin is how long a client must fetch nothing to count as idle. A stopped task may have only 5 s in all.
-	clientIdleMin = 2 * time.Second
+	// awaitFetchMax is how long one request waits for that file. A stopped task may have only 5 s in all.
+	awaitFetchMax = 2 * time.Second
 	// lastReportWait is how long a task whose client has all its files waits for hostd to tell the run's record.
 	lastReportWait = 10 * time.Second
 )
@@ -51,12 +49,10 @@ func (f Files) awaitFetch() string {
 	poll := time.NewTicker(50 * time.Millisecond)
 	defer poll.Stop()
 	began := time.Now()
-	var progressed time.Time
 	var isFetched bool
 	for !f.readJSON(fetchedFile, &isFetched) {
-		f.readJSON(progressFile, &progressed)
-		if min(time.Since(began), time.Since(progressed)) >= clientIdleMin {
-			return "idle"
+		if time.Since(began) >= awaitFetchMax {
+			return "waiting"
 		}
 		<-poll.C
 	}

@@ -1,7 +1,6 @@
 package batchinit
 
 import (
-	"io"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -37,28 +36,13 @@ func TestResultsCountAsFetchedOnlyOnTheClientsWord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ releases, hasFailed, want bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
 			f := Files{TaskDir: t.TempDir()}
+			if got := f.awaitFetch(); got != "waiting" {
+				t.Errorf("%+v: got %s before the client's word", c, got)
+			}
 			_ = f.awaitRelease(&listener{release: messageIf(c.releases), notFetched: messageIf(c.hasFailed)})
 			if got := f.awaitFetch(); got != strconv.FormatBool(c.want) {
 				t.Errorf("%+v: got %s", c, got)
 			}
-		}
-	})
-}
-
-func TestR3_AClientIsIdleOnlyWhileItFetchesNothing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := Files{TaskDir: t.TempDir()}
-		go func() {
-			reporter := &progressReporter{control: io.Discard, files: f}
-			for range 100 {
-				testkit.Must(reporter.Write(nil))
-				time.Sleep(100 * time.Millisecond)
-			}
-		}()
-		began := time.Now()
-		got := f.awaitFetch()
-		if waited := time.Since(began); got != "idle" || waited < 10*time.Second || waited > 10*time.Second+clientIdleMin {
-			t.Errorf("got %q after %v", got, waited)
 		}
 	})
 }

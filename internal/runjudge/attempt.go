@@ -150,6 +150,6 @@ func (f *Facts) judgeExit(attempt *joulev1.RunAttempt, end *api.TaskEvent) {
 		attempt.Cause, attempt.Detail = joulev1.RunCauseTimeLimit, fmt.Sprint("it reached its time limit of ", f.TimeLimit)
 	}
 	if exit == exitIncomplete && f.UsesBucket {
-		attempt.Cause, attempt.Detail = joulev1.RunCauseIncomplete, "its files weren't copied from or to the bucket: its log says why"
+		attempt.Cause, attempt.Detail = joulev1.RunCauseIncomplete, "its files weren't copied from or to the bucket: see its log"
 	}
 }

@@ -8,31 +8,40 @@ import (
 )
 
 // deliverToClient waits for an attached `joule run`, and reports whether it has the results or can still get them.
-// Results that it hasn't fetched go to the region's bucket (rule R3). A stopped task has no time to wait for an idle client.
+// Results that it hasn't fetched go to the region's bucket (rule R3). A stopped task has little time, so it tries both ways at once.
 func (r *Run) deliverToClient(ctx context.Context) (isDelivered bool, err error) {
 	if !r.Config.AwaitRelease || r.awaitClient(ctx, r.Stopping) {
 		return true, nil
 	}
+	untilFetched, cancel := context.WithCancel(ctx)
+	defer cancel()
+	fetched := make(chan bool, 1)
+	go func() {
+		isFetched := r.awaitClient(untilFetched, func() bool { return false })
+		if isFetched {
+			cancel()
+		}
+		fetched <- isFetched
+	}()
 	if rescue := r.mountVolumes(ctx, r.Config.RescueVolume); len(rescue) > 0 {
-		err = r.storeVolumes(ctx, rescue, &r.state.Rescued)
+		err = r.storeVolumes(untilFetched, rescue, &r.state.Rescued)
 		r.release(ctx, rescue)
 		if err == nil {
 			r.reporter.note(ctx, "the files that joule run didn't fetch are in volume "+rescue[0].Name)
-			_ = r.tell(ctx, batchinit.Release) // otherwise the init gives the client up by itself
 			return true, nil
 		}
 	}
-	if r.awaitClient(ctx, func() bool { return false }) {
+	if <-fetched {
 		return true, nil
 	}
 	return false, err
 }
 
-// awaitClient reports whether the client has fetched the results. It gives an idle client up if isUrgent.
+// awaitClient reports whether the client has fetched the results. If isUrgent, it waits only briefly.
 func (r *Run) awaitClient(ctx context.Context, isUrgent func() bool) bool {
 	for {
 		answer, err := r.ask(ctx, batchinit.AwaitFetch, "")
-		if err != nil || answer != "idle" || isUrgent() {
+		if err != nil || answer != "waiting" || isUrgent() {
 			return err == nil && answer == "true"
 		}
 		machine.Sleep(ctx, pollEvery) // a hostile task may answer at once

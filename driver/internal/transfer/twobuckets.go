@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,8 +26,9 @@ import (
 // unknownFingerprint matches no directory, so the next save sends new archives.
 const unknownFingerprint = "unknown"
 
-// stagedField begins the extra field of a gzip header (RFC 1952) that lists snapshots' numbers, in 8 bytes each.
-const stagedField = "JV"
+// An archive lists its snapshots in the file name of its gzip header, such as snapshots-12-13.tar. Python's tarfile
+// can't stream an archive whose header has an extra field.
+const stagedPrefix, stagedSuffix = "snapshots", ".tar"
 
 // staged has the salvaged snapshots that wait for their archives, by their volumes' names.
 type staged map[string]uint64
@@ -61,7 +62,7 @@ func (s staged) describe() string {
 
 // addTo returns an archive with the snapshots in its header.
 func (s staged) addTo(archive io.Reader) (io.Reader, error) {
-	const fixedBytes, flagsOffset, hasExtra = 10, 3, 1 << 2
+	const fixedBytes, flagsOffset, hasName = 10, 3, 1 << 3 // RFC 1952
 	if len(s) == 0 {
 		return archive, nil
 	}
@@ -69,23 +70,23 @@ func (s staged) addTo(archive io.Reader) (io.Reader, error) {
 	if _, err := io.ReadFull(archive, header); err != nil {
 		return nil, err
 	}
-	field := binary.LittleEndian.AppendUint16([]byte(stagedField), uint16(8*len(s)))
+	header[flagsOffset] |= hasName
+	header = append(header, stagedPrefix...)
 	for _, number := range s.numbers() {
-		field = binary.LittleEndian.AppendUint64(field, number)
+		header = fmt.Append(header, "-", number)
 	}
-	header[flagsOffset] |= hasExtra
-	header = binary.LittleEndian.AppendUint16(header, uint16(len(field)))
-	return io.MultiReader(bytes.NewReader(header), bytes.NewReader(field), archive), nil
+	header = append(header, stagedSuffix+"\x00"...)
+	return io.MultiReader(bytes.NewReader(header), archive), nil
 }
 
 // snapshotsIn returns the numbers that addTo has put in a header.
 func snapshotsIn(header gzip.Header) (numbers []uint64) {
-	const firstOffset = len(stagedField) + 2
-	if !bytes.HasPrefix(header.Extra, []byte(stagedField)) {
-		return nil
-	}
-	for at := firstOffset; at+8 <= len(header.Extra) && len(numbers) < volume.MountsMax; at += 8 {
-		numbers = append(numbers, binary.LittleEndian.Uint64(header.Extra[at:]))
+	list, isList := strings.CutPrefix(strings.TrimSuffix(header.Name, stagedSuffix), stagedPrefix)
+	for text := range strings.SplitSeq(list, "-") {
+		number, err := strconv.ParseUint(text, 10, 64)
+		if isList && err == nil && len(numbers) < volume.MountsMax {
+			numbers = append(numbers, number)
+		}
 	}
 	return numbers
 }

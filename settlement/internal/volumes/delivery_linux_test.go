@@ -114,6 +114,18 @@ func TestR3_AStoppedTaskDoesNotWaitForASleepingClient(t *testing.T) {
 	}
 }
 
+func TestR3_AStoppedTasksClientNeedsNoBucket(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config, s.clientFetches = batchinit.Config{AwaitRelease: true, RescueVolume: "run.1:/checkpoint:results"}, true
+		s.beginOutage(time.Hour, 0)
+		task := s.startTask()
+		time.Sleep(10 * time.Second)
+		task.isStopping.Store(true)
+		time.AfterFunc(30*time.Second, func() { task.end(exitKilled) })
+		task.wantSuccess(programDirs...)
+	})
+}
+
 func TestR3_TheLogNamesSalvagedSnapshots(t *testing.T) {
 	simulate(t, 1, func(s *simulation) {
 		s.config.VolumesEvery = time.Second

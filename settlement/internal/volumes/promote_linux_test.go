@@ -3,12 +3,13 @@ package volumes
 import (
 	"archive/tar"
 	"compress/gzip"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -26,8 +27,8 @@ func (s *simulation) archived() (found files, named []uint64) {
 		testkit.Must(own.call(s.t.Context(), bucket.Request{Method: http.MethodGet, Object: "ckpt/" + name}, nil, func(resp *http.Response) error {
 			zipped := testkit.Must(gzip.NewReader(resp.Body))
 			comment = zipped.Comment
-			for at := 4; at < len(zipped.Extra); at += 8 {
-				named = append(named, binary.LittleEndian.Uint64(zipped.Extra[at:]))
+			for _, number := range regexp.MustCompile(`\d+`).FindAllString(zipped.Name, -1) {
+				named = append(named, testkit.Must(strconv.ParseUint(number, 10, 64)))
 			}
 			return readArchive(tar.NewReader(zipped), dir, found)
 		}))

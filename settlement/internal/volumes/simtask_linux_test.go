@@ -324,13 +324,14 @@ func (t *simTask) request(ctx context.Context, verb, argument string, in io.Read
 	}
 }
 
-// awaitFetch plays an init that gives its client up after two minutes.
+// awaitFetch plays an init whose client takes six seconds, or is given up after two minutes.
 func (t *simTask) awaitFetch() string {
-	if t.clientFetches || t.idlePolls.Add(1) > 60 {
+	polls := t.idlePolls.Add(1)
+	if t.clientFetches && polls > 3 || polls > 60 {
 		return fmt.Sprint(t.clientFetches)
 	}
 	machine.Sleep(t.ctx, 2*time.Second)
-	return "idle"
+	return "waiting"
 }
 
 type writerFunc func([]byte) (int, error)
@@ -369,7 +370,6 @@ func (t *simTask) serve(verb, argument string, in io.Reader, out io.Writer) (err
 		_, err = fmt.Fprint(out, t.exit)
 	case batchinit.AwaitFetch:
 		_, err = io.WriteString(out, t.awaitFetch())
-	case batchinit.Release:
 	case batchinit.Say:
 		t.t.Logf("%s: lease %d: %s", time.Now().Format(time.TimeOnly), t.lease.Lease, argument)
 		t.locked(func() { t.said = append(t.said, argument) })
