@@ -202,7 +202,16 @@ func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	if le.Periods.end != 0 {
 		earned.Periods = onlyPeriod(le.Periods.end - 1)
 	}
-	l.fillHolds(le, earned)
+	unheld := l.fillHolds(le, earned)
+	if !l.follows(RevisionClaims) {
+		return
+	}
+	if unheld.Charged < earned.Charged {
+		le.Parts.list[0].add(leasePart{earned.Amount - unheld.Amount, earned.Charged - unheld.Charged, earned.Periods})
+	}
+	if unheld.Charged > 0 {
+		le.Parts.list[cardPartsMax].add(leasePart{unheld.Amount, unheld.Charged, earned.Periods})
+	}
 }
 
 // settle makes up for a charge that was deferred.

@@ -204,7 +204,10 @@ func (l *Ledger) correct(c *Correct) Result {
 		l.reprice(book, repriced)
 	}
 	l.setClaim(supplier, claim)
-	l.reduceHolds(le, l.heldPartOf(c.Lease, le, taken))
+	l.reduceHolds(c.Lease, le, taken)
+	if !l.Forgotten(c.Lease) {
+		l.leases.edit(int(c.Lease)).Parts.take(taken)
+	}
 	i, row := l.corrections.add()
 	id := CorrectionID(i)
 	*row = Correction{ID: id, Lease: c.Lease, Corrects: c.Entry, At: l.now, Legs: slices.Clone(c.Legs), Operator: c.Operator, Why: c.Why}

@@ -48,16 +48,23 @@ func (le *LeaseRow) dollarsFor(amount NJ) NUSD {
 	if amount <= 0 || le.PayIn != USD {
 		return 0
 	}
-	return scaleUp(le.Charged-le.Unconverted, amount, le.Paid+le.Fee)
+	if le.Parts == (leaseParts{}) {
+		return scaleUp(le.Charged-le.Unconverted, amount, le.Paid+le.Fee)
+	}
+	return le.lessFee(le.sumOf(amount).charged)
 }
 
-// claimFor returns what some of a lease's earnings have added to its supplier's claim.
-func (le *LeaseRow) claimFor(amount NJ) DollarClaim {
-	if amount <= 0 || le.PayIn != USD || le.Unclaimed.Amount >= le.Paid {
+func (le *LeaseRow) lessFee(charged NUSD) NUSD {
+	return scaleUp(charged, le.Paid, max(1, le.Paid+le.Fee))
+}
+
+// claimFor returns what a part of a lease has added to its supplier's claim.
+func (le *LeaseRow) claimFor(p leasePart) DollarClaim {
+	if le.PayIn != USD || le.Unclaimed.Amount >= le.Paid {
 		return DollarClaim{}
 	}
-	unclaimed := DollarClaim{Amount: scale(le.Unclaimed.Amount, amount, le.Paid), Dollars: scale(le.Unclaimed.Dollars, amount, le.Paid)}
-	return DollarClaim{Amount: amount, Dollars: le.dollarsFor(amount)}.minus(unclaimed)
+	unclaimed := DollarClaim{Amount: scale(le.Unclaimed.Amount, p.paid, le.Paid), Dollars: scale(le.Unclaimed.Dollars, p.charged, max(1, le.whole().charged))}
+	return DollarClaim{Amount: p.paid, Dollars: le.lessFee(p.charged)}.minus(unclaimed)
 }
 
 // SetDollarPayouts says whether earnings give their supplier a claim from now on. Existing claims stay.

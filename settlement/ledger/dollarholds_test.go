@@ -1,8 +1,11 @@
 package ledger_test
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+
+	"pgregory.net/rapid"
 
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -92,4 +95,79 @@ func TestM20_JouleThatIsDueIsNotCalledHeld(t *testing.T) {
 	if res := s.apply(earningsRequest(s.joules())); !strings.Contains(res.Msg, "the rest is due for sales") {
 		t.Errorf("got %+v", res)
 	}
+}
+
+// spendInParts runs one lease that spends 50 USD at each exchange rate. A script follows the first 50 USD.
+func (s *trader) spendInParts(script string, rates ...ledger.NUSD) ledger.LeaseID {
+	const ms = 50 * 60_000
+	lease := s.open("parts")
+	for i, rate := range rates {
+		s.now += ms
+		s.play(claimEvent{kind: 'X', rate: rate})
+		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: uint64(i+1) * ms}, i == len(rates)-1)}})
+		if i == 0 {
+			s.playAll(script)
+		}
+	}
+	return lease
+}
+
+// One lease spends a payment that stays, and then card payments whose earnings are corrected.
+func TestM20_ALeasesCardEarningsKeepTheirOwnValue(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		rates := rapid.SliceOfN(tradedRates, 2, 4).Draw(t, "rates")
+		payout := rapid.SampledFrom([]string{"", "P400", "Q20"}).Draw(t, "payout")
+		s := newTrader(t)
+		s.deposit("first", 50, rapid.SampledFrom([]ledger.Time{0, 1}).Draw(t, "waiting days"))
+		var held int64
+		for i, rate := range rates[1:] {
+			s.deposit(fmt.Sprint("card", i), 50, ledger.Time(20+i))
+			held += jouleAt(rate, 49)
+		}
+		lease := s.spendInParts(payout, rates...)
+		s.wait(2)
+		owed := 49*usd - map[string]int64{"P400": 400 * int64(rates[0]), "Q20": 20 * usd}[payout]
+		correctHalf := func() {
+			s.l = throughSnapshot(t, s.l)
+			s.must(s.correction(lease, held/2))
+		}
+		chargeBack := func() {
+			for i := range rates[1:] {
+				s.must(&ledger.ReversePayment{Customer: "acme", Amount: 50 * usd, Ref: fmt.Sprint("dispute", i),
+					Deposits: []ledger.ReversedDeposit{{Ref: fmt.Sprint("card", i), Amount: 50 * usd}}, Operator: "till", Why: "w"})
+			}
+		}
+		sellAll := func() {
+			s.sell(1000 * usd)
+			if max(s.paid-owed, owed-s.paid) > 200 {
+				t.Fatalf("the supplier got %d nUSD, want %d", s.paid, owed)
+			}
+		}
+		interleave(t, [][]func(){{chargeBack, sellAll}, {correctHalf, correctHalf}, {func() { s.wait(31) }}})
+		s.wantInTheEnd(owed, 0)
+	})
+}
+
+// The treasury has no JOULE for the last lease until after its chargeback.
+func TestM18_AHoldOnUnconvertedEarningsRepricesNoEarlierPayout(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L125 J2000")
+	s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
+	s.play(claimEvent{kind: 'L', lease: 1, rate: highRate})
+	s.playAll("H2")
+	s.must(&ledger.Mint{Amount: 10_000 * joule, Ref: "more"})
+	s.playAll("X1000")
+	s.wantCents(2400)
+}
+
+func TestM18_ACorrectionOfAForgottenLeaseReducesItsHold(t *testing.T) {
+	s := trade(t, parseTrade("L1000 S10 L125 H2"))
+	le := s.lease(s.leases[1])
+	for range 3 {
+		s.wait(40)
+		s.must(&ledger.Forget{})
+	}
+	s.must(&ledger.RecallLease{Lease: le.ID, Customer: le.Customer, Host: le.Host, Charged: 50 * usd, Paid: 3920 * joule, Fee: 80 * joule})
+	s.must(s.correction(le.ID, 1960*joule))
+	s.wantCents(3900)
 }

@@ -52,6 +52,11 @@ type periodSpan struct{ first, end uint32 }
 
 func onlyPeriod(number uint32) periodSpan { return periodSpan{number, number + 1} }
 
+// currentPeriod returns the period of a supplier's next earnings.
+func (l *Ledger) currentPeriod(id SupplierID) periodSpan {
+	return onlyPeriod(l.suppliers.get(int(id)).recent.number)
+}
+
 // Fields implements Lister.
 func (s *periodSpan) Fields(f *Fields) {
 	Num(f, "first_period", &s.first)
@@ -215,7 +220,9 @@ func (b *claimBook) fold() *claimFold {
 func (l *Ledger) adoptClaims() {
 	for id, le := range l.leases.all() {
 		if le.PayIn == USD && le.Paid > 0 {
-			l.leases.edit(int(id)).Periods = onlyPeriod(0)
+			row := l.leases.edit(int(id))
+			row.Periods = onlyPeriod(0)
+			row.Parts.list[cardPartsMax] = row.whole().upTo(l.earningsOf(LeaseID(id)))
 		}
 	}
 	for i := range l.earningsHolds {

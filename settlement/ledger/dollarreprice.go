@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"math"
 	"slices"
 )
@@ -160,11 +161,15 @@ func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
 	if b == nil || taken <= 0 {
 		return nil
 	}
-	claimed := le.claimFor(taken)
-	unclaimed := taken - claimed.Amount
+	var changes []claimChange
+	unclaimed := taken
+	for _, part := range le.partsOf(taken) {
+		claimed := le.claimFor(part)
+		unclaimed -= claimed.Amount
+		changes = append(changes, claimChange{periods: cmp.Or(part.periods, l.periodsOf(b, id)), deductions: newDeductions(claimed, DollarClaim{})})
+	}
 	b.apply(l.joulePayout(b, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed))
-	b.apply(claimChange{periods: l.periodsOf(b, id), deductions: newDeductions(claimed, DollarClaim{})})
-	return b
+	return b.with(changes)
 }
 
 // joulePayout returns the change for a payout that leaves the supplier so much JOULE. Its other JOULE goes first.

@@ -149,10 +149,10 @@ func (l *Ledger) holdUnconverted() {
 	}
 }
 
-// fillHolds adds what a lease's supplier was just paid to its holds that wait for a conversion.
-func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) {
+// fillHolds adds what a lease's supplier was just paid to its holds that wait for a conversion, and returns the rest.
+func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) EarningsHold {
 	if len(l.earningsHolds) == 0 {
-		return
+		return earned
 	}
 	supplier, holds := l.supplierOf(le.supplier), l.earningsHolds.of(le.Customer)
 	for i := range slices.Backward(holds) {
@@ -166,6 +166,7 @@ func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) {
 		h.Dollars = plus(h.Dollars, part.Dollars)
 		h.Periods.end = max(h.Periods.end, part.Periods.end)
 	}
+	return earned
 }
 
 // holdEarnings holds the earnings from the customer's latest charge, as far as that spent money at risk.
@@ -199,7 +200,8 @@ func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
 	earned.Reason, earned.Until = last.reason, last.until
 	if l.follows(RevisionClaims) {
-		earned.Periods = cmp.Or(le.Periods, onlyPeriod(l.suppliers.get(int(earned.Supplier)).recent.number))
+		le.Parts.spend(last.until, l.currentPeriod(earned.Supplier))
+		earned.Periods = le.Parts.list[0].periods
 	}
 	l.earningsHolds.add(earned.cut(atRisk))
 }
@@ -227,48 +229,55 @@ func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
 	l.dropEndedHolds(id)
 	spent := l.spentAtRisk(id)
 	lost := max(spent-before.spent, NUSD(l.debt(id))-before.debt)
-	lacking := min(lost, spent-l.earningsHolds.of(id).charged())
+	unheld := spent - l.earningsHolds.of(id).charged()
+	lacking := min(lost, unheld)
 	if lacking <= 0 {
 		return
 	}
 	deposited, _ := l.dated(deposit) // 0 if that is too long ago to know
-	l.holdLatestEarnings(id, lacking, deposited)
+	l.holdLatestEarnings(id, lacking, unheld-lacking, deposited)
 	l.dropEndedHolds(id)
 }
 
 // holdLatestEarnings holds the earnings from so much more of a customer's latest charges. It finds
 // them in the leases that were open since a time, and that aren't forgotten.
-func (l *Ledger) holdLatestEarnings(id CustomerID, lacking NUSD, since Time) {
+func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, since Time) {
 	leases := l.leasesOpenSince(id, since)
 	if l.follows(RevisionDollars) {
-		lacking = l.holdUpTo(lacking, id, leases, func(h EarningsHold) EarningsHold {
-			return EarningsHold{Charged: h.Unconverted, Unconverted: h.Unconverted}
+		lacking = l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
+			return EarningsHold{Charged: h.Unconverted, Unconverted: h.Unconverted, Periods: h.Periods}
 		})
 	}
-	l.holdUpTo(lacking, id, leases, func(h EarningsHold) EarningsHold {
+	l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
 		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods}
 	})
 }
 
 // holdUpTo holds one part of a customer's leases, as far as that isn't held already, and returns what is
 // still lacking. part picks what is converted, or what isn't.
-func (l *Ledger) holdUpTo(lacking NUSD, id CustomerID, leases []LeaseID, part func(EarningsHold) EarningsHold) NUSD {
+// What corrections have recovered first pays for lostEarlier, so that two chargebacks don't both count it.
+func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []LeaseID, part func(EarningsHold) EarningsHold) NUSD {
 	alreadyHeld := map[SupplierID]NUSD{} // never ranged over
 	for _, h := range l.earningsHolds.of(id) {
 		alreadyHeld[h.Supplier] = plus(alreadyHeld[h.Supplier], part(h).Charged)
 	}
 	for _, lease := range leases {
-		lacking -= min(lacking, part(EarningsHold{Charged: l.recovered(lease)}).Charged)
+		recovered := part(EarningsHold{Charged: l.recovered(lease)}).Charged
+		counted := min(recovered, lostEarlier)
+		lostEarlier -= counted
+		lacking -= min(lacking, recovered-counted)
 		if lacking == 0 {
 			break
 		}
-		earned := part(l.earnedBy(lease))
-		earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
-		earned.Reason, earned.Until = HoldChargeback, UntilLifted
-		alreadyHeld[earned.Supplier] -= earned.cut(alreadyHeld[earned.Supplier]).Charged
-		held := earned.cut(lacking)
-		l.earningsHolds.add(held)
-		lacking -= held.Charged
+		for _, whole := range l.earnedInParts(lease) {
+			earned := part(whole)
+			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
+			earned.Reason, earned.Until = HoldChargeback, UntilLifted
+			alreadyHeld[earned.Supplier] -= earned.cut(alreadyHeld[earned.Supplier]).Charged
+			held := earned.cut(lacking)
+			l.earningsHolds.add(held)
+			lacking -= held.Charged
+		}
 	}
 	return lacking
 }
@@ -278,26 +287,33 @@ func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
 	le := l.leases.get(int(id))
 	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id), Periods: le.Periods}
 	if l.follows(RevisionDollars) {
-		earned.Dollars = le.claimFor(earned.Amount).Dollars
+		earned.Dollars = le.dollarsFor(earned.Amount)
 	}
 	earned.Charged -= l.correctedCharge(id)
 	return earned
 }
 
-// chargeFor returns what the customer was charged for some of a lease's earnings, including the fee.
-func (le *LeaseRow) chargeFor(earnings NJ) NUSD {
-	if earnings <= 0 || le.Paid == 0 {
-		return 0
+// earnedInParts is earnedBy for what waits for its conversion, and for each of the lease's parts.
+func (l *Ledger) earnedInParts(id LeaseID) []EarningsHold {
+	if !l.follows(RevisionClaims) {
+		return []EarningsHold{l.earnedBy(id)}
 	}
-	return scaleUp(le.Charged-le.Unconverted, min(earnings, le.Paid), le.Paid)
+	le := l.leases.get(int(id))
+	next := cmp.Or(le.Parts.list[0].periods, l.currentPeriod(l.supplierOf(le.supplier)))
+	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted, Periods: next}}
+	for _, p := range le.partsOf(l.earningsOf(id)) {
+		earned = append(earned, EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods})
+	}
+	return earned
 }
 
 // correctedCharge returns the part of a lease's charge whose earnings corrections have taken back.
 func (l *Ledger) correctedCharge(id LeaseID) NUSD {
-	if !l.follows(RevisionClaims) {
+	if !l.follows(RevisionClaims) || l.corrected[id].fromSupplier <= 0 {
 		return 0
 	}
-	return l.leases.get(int(id)).chargeFor(NJ(l.corrected[id].fromSupplier))
+	le := l.leases.get(int(id))
+	return max(0, le.whole().charged-le.sumOf(l.earningsOf(id)).charged)
 }
 
 // recovered returns the part of correctedCharge that wasn't refunded. A later chargeback holds nothing for it.
@@ -340,10 +356,7 @@ func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
 
 // heldPartOf returns how much of the earnings that a correction takes can be among the held ones. Card payments and
 // debts hold a customer's latest charges, so the correction of an earlier lease must not release those.
-func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken NJ) NJ {
-	if !l.follows(RevisionClaims) {
-		return taken
-	}
+func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken leasePart) leasePart {
 	var latest, other NUSD
 	for _, h := range l.holdsFrom(l.now, le.Customer) {
 		if h.Supplier != l.supplierOf(le.supplier) {
@@ -359,8 +372,8 @@ func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken NJ) NJ {
 		return taken
 	}
 	held := plus(other, max(0, latest-l.chargedAfter(id, le)))
-	if charged := le.chargeFor(taken); held < charged {
-		return scaleUp(taken, held, charged)
+	if held < taken.charged {
+		return taken.upTo(scaleUp(taken.paid, held, taken.charged))
 	}
 	return taken
 }
@@ -385,9 +398,11 @@ func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
 
 // reduceHolds must precede a correction that takes an amount back from a lease's supplier. That
 // amount is no longer held. Holds without an end go first.
-func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
-	if l.follows(RevisionClaims) && le.chargeFor(taken) > 0 {
-		l.takeFromHolds(le, taken)
+func (l *Ledger) reduceHolds(id LeaseID, le *LeaseRow, taken NJ) {
+	if l.follows(RevisionClaims) && le.sumOf(taken).charged > 0 {
+		for _, part := range le.partsOf(taken) {
+			l.takeFromHolds(le, l.heldPartOf(id, le, part))
+		}
 		return
 	}
 	supplier := l.hosts.get(int(le.Host)).supplier
@@ -405,21 +420,24 @@ func (l *Ledger) reduceHolds(le *LeaseRow, taken NJ) {
 	l.earningsHolds.replace(le.Customer, holds)
 }
 
-// takeFromHolds is reduceHolds at the lease's exchange rate. A hold mixes leases, so its own rate may differ.
+// takeFromHolds is reduceHolds at the exchange rate of a lease's part. A hold mixes leases, so its own rate may differ.
 // The holds that remain share the JOULE and USD that remain.
-func (l *Ledger) takeFromHolds(le *LeaseRow, taken NJ) {
-	supplier, charged := l.supplierOf(le.supplier), le.chargeFor(taken)
+func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) {
+	if taken.charged == 0 {
+		return
+	}
+	supplier, charged := l.supplierOf(le.supplier), taken.charged
 	holds := l.holdsFrom(l.now, le.Customer)
 	var ofItsPeriod NUSD
 	for _, h := range holds {
-		if h.Supplier == supplier && h.Periods.first == le.Periods.first {
+		if h.Supplier == supplier && h.Periods.first == taken.periods.first {
 			ofItsPeriod += h.Charged - h.Unconverted
 		}
 	}
 	mayHaveLease := func(h EarningsHold) bool {
-		return h.Supplier == supplier && (h.Periods.first == le.Periods.first || ofItsPeriod < charged-claimRounding)
+		return h.Supplier == supplier && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
 	}
-	left := EarningsHold{Amount: -taken, Dollars: -le.claimFor(taken).Dollars}
+	left := EarningsHold{Amount: -taken.paid, Dollars: -le.claimFor(taken).Dollars}
 	for i, h := range slices.Backward(holds) {
 		if !mayHaveLease(h) {
 			continue

@@ -52,6 +52,7 @@ type LeaseRow struct {
 
 	Unclaimed DollarClaim // the earnings that added nothing to the supplier's claim, from RevisionClaims on
 	Periods   periodSpan  // in which the other earnings were added
+	Parts     leaseParts
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

@@ -125,6 +125,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			if version >= snapshotClaims {
 				s.Row.Unclaimed.Fields(f)
 				s.Row.Periods.Fields(f)
+				s.Row.Parts.Fields(f)
 			}
 		}
 		device = func(d *ledger.Device, f *ledger.Fields) {
