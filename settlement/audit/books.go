@@ -184,6 +184,7 @@ func (b *books) transfer(e *ledger.Entry, announced bool) {
 	b.countForInvoice(t, from, to)
 	if t.Reason == ledger.ReasonCorrect || t.Reason == ledger.ReasonFine {
 		addUpToMax(b.dollars.mayReturn, from.Name, t.Amount)
+		addUpToMax(b.dollars.mayReturn, to.Name, t.Amount) // a correction in a supplier's favour
 	}
 	if !announced {
 		b.route(e, from, to)

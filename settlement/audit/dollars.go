@@ -22,7 +22,7 @@ type dollarBooks struct {
 	// These are by the supplier's account.
 	sold      map[string]int64 // nJ that the treasury has from paid sales
 	returned  map[string]int64 // nJ that repriced sales have given back in this block
-	mayReturn map[string]int64 // nJ that this block's corrections and fines have taken
+	mayReturn map[string]int64 // nJ that this block's corrections and fines have moved
 }
 
 func newDollarBooks() dollarBooks {

@@ -157,7 +157,10 @@ func (l *Ledger) correct(c *Correct) Result {
 	transfers := make([]Transfer, 0, CorrectionLegsMax)
 	supplier, taken := l.supplierOf(le.supplier), sums.takenBy(c.Legs, le)
 	book := l.correctedBook(c.Lease, le, taken)
-	repriced := l.planRepricing(supplier, min(l.dueBack(book), max(0, taken)))
+	var repriced repricing
+	if taken > 0 {
+		repriced = l.planRepricing(supplier, min(l.dueBack(book), taken))
+	}
 	left := map[AccountID]int64{ // never ranged over
 		le.supplier:   l.balance(le.supplier) + int64(repriced.total),
 		treasuryJoule: l.balance(treasuryJoule) - int64(repriced.treasury),
@@ -219,7 +222,7 @@ func (l *Ledger) correct(c *Correct) Result {
 		l.transfer(&transfers[i])
 	}
 	if book != nil {
-		l.settleBook(book, taken-max(0, repriced.total)) // the legs may have brought the treasury the JOULE that it lacked
+		l.settleBook(book, max(taken, -taken)-max(0, repriced.total)) // the legs may have brought the treasury the JOULE that it lacked
 	}
 	l.treasuryGained()
 	return Result{ID: uint64(id)}

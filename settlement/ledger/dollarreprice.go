@@ -158,8 +158,12 @@ func (l *Ledger) deductFinalFine(f *Fine) {
 // book changes. Earnings that added no claim leave as a payout does.
 func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
 	b := l.bookOf(l.supplierOf(le.supplier))
-	if b == nil || taken <= 0 {
+	if b == nil || taken == 0 {
 		return nil
+	}
+	if taken < 0 {
+		b.payWithOtherJoule(l.periodsOf(b, id).first, -taken)
+		return b
 	}
 	var changes []claimChange
 	unclaimed := taken
@@ -170,6 +174,17 @@ func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
 	}
 	b.apply(l.joulePayout(b, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed))
 	return b.with(changes)
+}
+
+// payWithOtherJoule follows a correction in the supplier's favour. The payouts since its period would have taken that JOULE first.
+func (b *claimBook) payWithOtherJoule(since uint32, amount NJ) {
+	for i := range b.periods {
+		if p := &b.periods[i]; p.number >= since {
+			replaced := min(amount, p.payouts.Amount)
+			p.payouts.Amount -= replaced
+			amount -= replaced
+		}
+	}
 }
 
 // joulePayout returns the change for a payout that leaves the supplier so much JOULE. Its other JOULE goes first.

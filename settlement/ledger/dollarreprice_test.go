@@ -23,6 +23,8 @@ func parseTrade(script string) (events []claimEvent) {
 			e.rate = ledger.NUSD(n) * 100_000
 			e.lease = len(earned)
 			earned = append(earned, jouleAt(e.rate, 49))
+		case 'G':
+			e.lease = 0
 		case 'C':
 			e.amount = earned[e.lease]
 		}
@@ -61,6 +63,10 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		"a correction during an escrow":       {three, "R1 E1 J500 S20 C2", "J500 S20 R1 E1 C2", 300},
 		"the least fine is 1 USD":             {two, "R1 F1", "C1 f80", 4800},
 		"a correction after more earnings":    {two, "J400 L125 C2", "C2 J400 L125", 5800},
+		"JOULE in the supplier's favour":      {two, "G500 J400", "J400 G500", 9800},
+		"less of it than was paid out":        {two, "G310 J400 S10", "J400 S10 G310", 8600},
+		"the same over two periods":           {two, "G500 J400 L500 J100 S10", "J400 L500 J100 S10 G500", 13700},
+		"a sale that it makes cheaper":        {"L1000 ", "G400 J400 L125 S10", "J400 L125 S10 G400", 8800},
 		"a recorded payout":                   {two, "P400 C2", "C2 P400", 900},
 		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
 	} {

@@ -55,6 +55,7 @@ func (s *trader) setAppeal(ms uint64) {
 //	E  a report's fine in escrow    F  the same, but final after a few events
 //	e  another fine in escrow       f  the same, but final after a few events
 //	V  a void, or a report's rejection
+//	G  a correction in the supplier's favour
 type claimEvent struct {
 	kind   rune
 	story  int
@@ -86,6 +87,9 @@ func (s *trader) play(e claimEvent) {
 		s.earnFrom(customer)
 	case 'C':
 		s.try(e, s.correction(s.leases[e.lease], e.amount))
+	case 'G':
+		s.must(&ledger.Correct{Lease: s.leases[e.lease], Entry: s.l.EntryCount(), Operator: "ann", Why: "w",
+			Legs: []ledger.CorrectionLeg{{From: ledger.PartyTreasury, To: ledger.PartySupplier, Currency: ledger.JOULE, Amount: e.amount}}})
 	case 'H':
 		s.must(&ledger.ReversePayment{Customer: customer, Amount: 50 * usd, Ref: "dispute " + customer,
 			Deposits: []ledger.ReversedDeposit{{Ref: customer, Amount: 50 * usd}}, Operator: "till", Why: "w"})
