@@ -60,6 +60,9 @@ func (b *books) fineIssued(e *ledger.Entry, f *ledger.FineIssued) {
 		return
 	}
 	addUpToMax(b.dollars.mayReturn, "supplier/"+s.name, 0) // sales may take more even if the balance pays nothing of the fine
+	if f.Plan.Taken() < f.Plan.Amount {                    // the treasury may collect the rest as it does sold JOULE
+		addUpToMax(b.dollars.sold, "supplier/"+s.name, 0)
+	}
 	switch n := len(b.stakes.fines); {
 	case int(f.ID) == n+1 && f.Approved == "":
 		b.stakes.fines = append(b.stakes.fines, fine{})

@@ -62,9 +62,16 @@ func (p claimPool) withCover(cover DollarClaim) claimPool {
 	return p
 }
 
-func (p claimPool) withoutDollars(dollars NUSD) claimPool {
-	p.deducted.Dollars = plus(p.deducted.Dollars, dollars)
+func (p claimPool) without(deduction DollarClaim) claimPool {
+	p.deducted = p.deducted.plus(deduction)
 	return p
+}
+
+// spare returns as much of a deduction as the payouts leave.
+func (p claimPool) spare(most DollarClaim) DollarClaim {
+	dollars := largest(most.Dollars, func(n NUSD) bool { return p.without(DollarClaim{Dollars: n}).hasEnough() })
+	amount := largest(most.Amount, func(n NJ) bool { return p.without(DollarClaim{Amount: n, Dollars: dollars}).hasEnough() })
+	return DollarClaim{Amount: amount, Dollars: dollars}
 }
 
 func (p claimPool) withPayouts(payouts DollarClaim) claimPool {
@@ -87,11 +94,12 @@ func (p claimPool) affordablePayouts() DollarClaim {
 
 // claimFold is a claim after some periods.
 type claimFold struct {
-	next    claimPool  // what the next period begins with
-	last    claimPool  // the latest period before its payouts
-	causes  deductions // those that still bear on the pool
-	sold    NJ         // what all sales take
-	covered NJ         // what the supplier's other JOULE has to pay
+	next      claimPool  // what the next period begins with
+	last      claimPool  // the latest period before its payouts
+	causes    deductions // those that still bear on the pool
+	sold      NJ         // what all sales take, and collected
+	collected NJ         // what fines didn't find when they were issued, and the treasury takes as it does sold JOULE
+	covered   NJ         // what the supplier's other JOULE has to pay
 }
 
 func (f *claimFold) claim() DollarClaim { return f.next.earned.minus(f.next.deducted) }
@@ -122,8 +130,10 @@ func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) 
 		cover = pool.leastCover(period.cover.Amount, period.cover.part)
 	}
 	pool = pool.withCover(cover)
-	uncollected := largest(period.uncollected, func(dollars NUSD) bool { return pool.withoutDollars(dollars).hasEnough() })
-	pool = pool.withoutDollars(uncollected)
+	collected := pool.spare(period.uncollected)
+	pool = pool.without(collected)
+	f.collected += collected.Amount
+	f.sold += collected.Amount
 	f.covered += cover.Amount
 	f.last = pool
 	f.next = pool
@@ -153,8 +163,8 @@ func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) 
 type deductions struct {
 	takenBack   DollarClaim // leases' earnings
 	penalties   DollarClaim
-	uncollected NUSD // of fines that found no JOULE; taken as far as the period's payouts leave USD
-	cheapest    NUSD // the lowest exchange rate among them; 0: there are none
+	uncollected DollarClaim // of fines that found no JOULE; taken as far as the period's payouts leave any
+	cheapest    NUSD        // the lowest exchange rate among them; 0: there are none
 }
 
 func newDeductions(takenBack, penalty DollarClaim) deductions {
@@ -164,7 +174,7 @@ func newDeductions(takenBack, penalty DollarClaim) deductions {
 func (d *deductions) add(more deductions) {
 	d.takenBack = d.takenBack.plus(more.takenBack)
 	d.penalties = d.penalties.plus(more.penalties)
-	d.uncollected = plus(d.uncollected, more.uncollected)
+	d.uncollected = d.uncollected.plus(more.uncollected)
 	d.cheapest = lowerRate(d.cheapest, more.cheapest)
 }
 

@@ -41,7 +41,7 @@ func (p *claimPeriod) Fields(f *Fields) {
 	p.periodEarnings.Fields(f)
 	p.takenBack.Fields(f)
 	p.penalties.Fields(f)
-	Num(f, "uncollected", &p.uncollected)
+	p.uncollected.Fields(f)
 	Num(f, "cheapest", &p.cheapest)
 	p.payouts.Fields(f)
 	p.cover.Fields(f)
@@ -107,7 +107,7 @@ func checkClaimBook(ck *check, b claimBook) {
 	ck.within("released", uint64(b.released), 0, math.MaxInt64)
 	ck.within("from_stake", uint64(b.fromStake), 0, math.MaxInt64)
 	for _, p := range b.periods {
-		if !p.isValid() || !areValid(p.takenBack, p.penalties, p.payouts, p.cover) || min(p.uncollected, p.cheapest) < 0 {
+		if !p.isValid() || !areValid(p.takenBack, p.penalties, p.payouts, p.cover, p.uncollected) || p.cheapest < 0 {
 			ck.failf("period %d has a negative amount", p.number)
 		}
 	}

@@ -68,7 +68,7 @@ func (l *Ledger) saveBook(b *claimBook) {
 	s.recent.earned = DollarClaim{}
 	p := current.latest()
 	s.recent.number = p.number
-	if hasPayouts || !p.cover.isEmpty() || p.uncollected > 0 {
+	if hasPayouts || !p.cover.isEmpty() || !p.uncollected.isEmpty() {
 		s.recent.number = p.number + 1 // later earnings must not change these
 	}
 	claim := l.claimOf(b)
@@ -192,7 +192,7 @@ func (b *claimBook) payWithOtherJoule(since uint32, amount NJ) {
 func (l *Ledger) joulePayout(b *claimBook, paid, left NJ) claimChange {
 	claimedIn := func(f *claimFold, left NJ) NJ {
 		replacesStake := max(0, b.fromStake-f.covered)
-		return min(paid, f.joule()+replacesStake, replacesStake-b.otherJoule(f, left))
+		return min(paid, f.joule()+f.collected+replacesStake, replacesStake-b.otherJoule(f, left))
 	}
 	claimed := max(claimedIn(l.withPending(b).fold(), left), claimedIn(b.with(nil).fold(), left+l.finedEarnings(b.supplier)))
 	return claimChange{periods: onlyPeriod(b.latest().number), payout: DollarClaim{Amount: max(0, claimed)}}

@@ -97,13 +97,31 @@ func TestM20_JouleWhoseDollarsAFineTookLeavesTheClaim(t *testing.T) {
 	s.wantClaim(ledger.DollarClaim{}, (11760-1460-88)*joule)
 }
 
-// The fine finds no JOULE, so it takes only USD. The sale takes a tenth more than 980 JOULE.
-func TestM20_AnOpenSaleDoesNotShieldAClaimWithoutAStake(t *testing.T) {
-	s := unheldSeller(t, highRate, highRate, highRate)
-	id := s.request(147 * usd)
-	s.fine(490 * joule)
-	s.must(&ledger.CancelWithdrawal{Withdrawal: id})
-	s.wantInTheEnd(98*usd, (1470-1078)*joule)
+// The supplier has no stake, so the fine finds too little JOULE while the withdrawal is open.
+func TestM20_AnOpenWithdrawalShieldsNothingFromAFine(t *testing.T) {
+	for script, same := range map[string]string{
+		"s147 e490 N147":                          "e490",
+		"s120 e490 N120":                          "e490",
+		"s147 f490 X1000 X1000 X1000 N147":        "e490",
+		"X125 s147 e490 N147":                     "X125 e490",
+		"j1470 e490 N1470":                        "e490",
+		"j1470 f490 X1000 X1000 X1000 N1470":      "e490",
+		"s147 e490 N147 V490":                     "",
+		"s147 e490 Y147 L125":                     "S147 L125",
+		"j1470 f490 X1000 X1000 X1000 Y1470 L125": "J1470 L125",
+	} {
+		var got [2]wealth
+		for i, events := range []string{script, same} {
+			s := newTrader(t)
+			s.playAll("L1000 L1000 L1000 " + events)
+			s.l = throughSnapshot(t, s.l)
+			s.wait(8)
+			got[i] = wealth{claimUSD: int64(s.l.PayableDollars(s.now, 1)), supplierJoule: int64(s.l.Payable(s.now, 1))}
+		}
+		if !got[0].isNear(got[1]) {
+			t.Errorf("%s leaves %+v payable, but %q leaves %+v", script, got[0], same, got[1])
+		}
+	}
 }
 
 func TestM20_AForgottenLeaseRepricesNoEarlierPayout(t *testing.T) {

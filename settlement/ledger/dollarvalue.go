@@ -88,7 +88,7 @@ func (l *Ledger) valueFine(b *claimBook, p *FinePlan, issued Time) fineValue {
 // change returns the change for a fine that has found so much JOULE.
 func (v fineValue) change(taken NJ) claimChange {
 	d := newDeductions(v.earnings.part(taken), v.penalty.part(taken-v.earnings.Amount))
-	d.uncollected = v.earnings.plus(v.penalty).minus(d.takenBack).minus(d.penalties).Dollars
+	d.uncollected = v.earnings.plus(v.penalty).minus(d.takenBack).minus(d.penalties)
 	return claimChange{periods: v.periods, deductions: d}
 }
 
