@@ -171,3 +171,37 @@ func TestM18_ACorrectionOfAForgottenLeaseReducesItsHold(t *testing.T) {
 	s.must(s.correction(le.ID, 1960*joule))
 	s.wantCents(3900)
 }
+
+// The payout in JOULE takes USD at an average that the held lease has raised, so the claim has less than the hold's USD.
+func TestM20_AHoldLeavesPayableWhatItsCorrectionWould(t *testing.T) {
+	for _, script := range []string{"J2400 H2", "H2 J2400", "C2 J2400"} {
+		s := trade(t, parseTrade("L125 L1000 "+script))
+		s.wantCents(1900)
+		s.sell(19 * usd)
+	}
+}
+
+// In each turn a card pays for a lease and is held for five turns, and the supplier takes half of what is payable.
+func TestM20_PayoutsInJouleLeaveDollarsPayableBesideCardHolds(t *testing.T) {
+	s := newTrader(t)
+	var unpaid int
+	for turn := range 80 {
+		s.earn([]ledger.NUSD{lowRate, highRate}[turn/6%2], 5)
+		s.wait(1)
+		payable := int64(s.l.PayableDollars(s.now, 1))
+		if turn >= 5 && payable == 0 {
+			unpaid++
+		}
+		if turn%2 == 0 {
+			s.sell(payable / 2)
+		} else if amount := int64(s.l.Payable(s.now, 1)) / 2; amount > 0 {
+			s.payOut(earningsRequest(amount))
+		}
+	}
+	if unpaid > 0 {
+		t.Errorf("no USD was payable in %d of 75 turns", unpaid)
+	}
+	for held := 76; held < 80; held++ {
+		s.takeBack(held, 100)
+	}
+}

@@ -253,19 +253,20 @@ func (l *Ledger) unheldDollars(now Time, b *claimBook) NUSD {
 	holds := l.holdsByPeriod(now, b.supplier)
 	f := l.ifHoldsAreTaken(b, holds)
 	spare := l.beyondHolds(b.supplier, earningsHolds(holds).amount())
-	limit := min(f.claim().Dollars, l.DollarClaim(b.supplier).Dollars-l.heldDollars(now, b.supplier))
-	if f.covered > l.ifHoldsAreTaken(b, nil).covered {
-		limit = min(limit, f.claim().Dollars-claimRounding-1) // or holdsOverdraw would block the sale
+	limit := f.claim().Dollars
+	if f.covered > l.ifHoldsAreTaken(b, nil).covered { // see holdsOverdraw
+		limit = min(limit-claimRounding-1, l.DollarClaim(b.supplier).Dollars-l.heldDollars(now, b.supplier))
 	}
 	return largest(limit, func(dollars NUSD) bool { return f.soldWith(dollars)-b.sold <= spare })
 }
 
 // holdsOverdraw reports whether a supplier's payouts, open or paid, have USD of its held earnings.
 func (l *Ledger) holdsOverdraw(now Time, id SupplierID) bool {
+	exceedClaim := l.heldDollars(now, id) > l.DollarClaim(id).Dollars
 	b := l.bookOf(id)
 	if b == nil {
-		return false
+		return exceedClaim
 	}
 	f := l.ifHoldsAreTaken(b, l.holdsByPeriod(now, id))
-	return f.claim().Dollars <= claimRounding && f.covered > l.ifHoldsAreTaken(b, nil).covered
+	return (exceedClaim || f.claim().Dollars <= claimRounding) && f.covered > l.ifHoldsAreTaken(b, nil).covered
 }

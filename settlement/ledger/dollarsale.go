@@ -193,7 +193,7 @@ func (l *Ledger) endSale(w *Withdrawal) {
 // blockedSale says why a supplier's open withdrawals in USD must wait, or returns "".
 func (l *Ledger) blockedSale(now Time, id SupplierID) string {
 	held := l.heldDollars(now, id)
-	if held <= l.DollarClaim(id).Dollars && !l.holdsOverdraw(now, id) {
+	if !l.holdsOverdraw(now, id) {
 		return ""
 	}
 	return fmt.Sprintf("earnings of %s of supplier %q are held, and this withdrawal has some of them: cancel it, and request less",

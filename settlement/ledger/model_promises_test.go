@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"cmp"
+	"math"
 	"math/big"
 	"slices"
 
@@ -9,6 +10,24 @@ import (
 )
 
 // This file has the rules that TestModelOfEveryCommand checks after each command.
+
+func (w *twins) reprices() bool { return w.revision >= int(ledger.RevisionClaims) }
+
+// countPayouts follows the payouts that a correction can reprice (rule M20).
+func (w *twins) countPayouts(entries []ledger.Entry) {
+	for _, e := range entries {
+		switch t := e.Transfer; {
+		case e.Kind != ledger.EntryTransfer || !w.reprices():
+		case t.Reason == ledger.ReasonSell:
+			w.sold[t.Debit] += min(t.Amount, math.MaxInt64-w.sold[t.Debit])
+		case t.Reason == ledger.ReasonWithdraw || t.Reason == ledger.ReasonCorrect:
+			w.paidOut[t.Debit] = true
+		}
+		if request, ok := e.Fact.(*ledger.WithdrawalRequested); ok {
+			w.paidOut[request.Account] = true
+		}
+	}
+}
 
 // checkHolds checks that no withdrawal was requested of earnings that are held (rule M18).
 func (w *twins) checkHolds(entries []ledger.Entry) {
@@ -28,6 +47,7 @@ func (w *twins) checkHolds(entries []ledger.Entry) {
 		account, _ := w.l.AccountByName("supplier/"+supplier.Name, ledger.JOULE)
 		stake, _ := w.l.Stake(id)
 		left := ledger.NJ(account.Balance) + stake.Bonded + stake.Unbonding
+		held -= ledger.NJ(w.sold[account.ID]) // the most that repriced sales can return
 		for _, e := range entries {
 			if request, ok := e.Fact.(*ledger.WithdrawalRequested); ok && request.Account == account.ID && left < held {
 				w.t.Fatalf("command %d: a withdrawal leaves %s with %d nJ, and %d are held", len(w.log), supplier.Name, left, held)
@@ -84,7 +104,13 @@ func (w *twins) checkDollars(entries []ledger.Entry) {
 		for _, h := range w.l.EarningsHolds(w.now, id) {
 			held += int64(h.Dollars)
 		}
-		if payable := int64(w.l.PayableDollars(w.now, id)); payable > max(0, claim-held) {
+		unheld := claim - held
+		supplier, _ := w.l.SupplierByID(id)
+		account, _ := w.l.AccountByName("supplier/"+supplier.Name, ledger.JOULE)
+		if w.reprices() && w.paidOut[account.ID] { // repriced payouts in JOULE can return USD to the claim
+			unheld = min(claim, w.dollars[id]-held)
+		}
+		if payable := int64(w.l.PayableDollars(w.now, id)); payable > max(0, unheld) {
 			w.t.Fatalf("command %d: %d nUSD of a claim of %d are payable, and %d are held", len(w.log), payable, claim, held)
 		}
 		if held > 0 && claim > 0 {

@@ -89,6 +89,8 @@ type twins struct {
 	balances    map[ledger.AccountID]int64 // by the transfers
 	deposits    []ledger.Entry
 	dollars     map[ledger.SupplierID]int64 // what its leases have brought the treasury, less what it has sold
+	sold        map[ledger.AccountID]int64  // what sales have taken from an account since RevisionClaims
+	paidOut     map[ledger.AccountID]bool   // a withdrawal or a correction has taken from it
 	serial      int
 
 	revision  int
@@ -99,7 +101,8 @@ type twins struct {
 
 func newTwins(t *testing.T, seed uint64, seen coverage) *twins {
 	return &twins{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, seen: seen, l: ledger.New(), restored: ledger.New(),
-		now: 1_000_000, balances: map[ledger.AccountID]int64{}, dollars: map[ledger.SupplierID]int64{}}
+		now: 1_000_000, balances: map[ledger.AccountID]int64{}, dollars: map[ledger.SupplierID]int64{},
+		sold: map[ledger.AccountID]int64{}, paidOut: map[ledger.AccountID]bool{}}
 }
 
 func (w *twins) run() {
@@ -220,6 +223,7 @@ func (w *twins) apply(envelopes ...ledger.Envelope) {
 	if block.Results[0].Code == ledger.CodeOK {
 		w.count(cmd, block)
 	}
+	w.countPayouts(block.Entries)
 	w.checkHolds(block.Entries)
 	w.checkWriteOff(cmd, payable)
 	w.checkDuePayouts()
