@@ -216,7 +216,7 @@ func (b *claimBook) fold() *claimFold {
 }
 
 // adoptClaims starts the books at RevisionClaims. A supplier's claim becomes its first period, whose earnings may
-// have had any exchange rate. Earlier sales keep their price, even if they are open.
+// have had any exchange rate. Earlier sales keep their price, even if they are open, and fines in escrow keep their value.
 func (l *Ledger) adoptClaims() {
 	for id, le := range l.leases.all() {
 		if le.PayIn == USD && le.Paid > 0 {
@@ -246,8 +246,13 @@ func (l *Ledger) adoptClaims() {
 			s.recent.include(DollarClaim{Amount: sale.Amount, Dollars: NUSD(w.Amount)}.rate())
 		}
 		b := &claimBook{supplier: id, periods: []claimPeriod{{periodEarnings: s.recent}}}
+		claim := s.claim
 		for _, f := range l.finesInEscrow(id) {
-			l.fines.edit(int(f.ID)).FromClaim = l.valueFine(b, &f.Plan, f.Issued)
+			taken := claim.minus(claim.less(f.Plan.Taken(), l.reportedLease(f)))
+			claim = claim.minus(taken)
+			rest := DollarClaim{Amount: f.Plan.Taken() - taken.Amount}
+			rest.Dollars = l.penaltyDollars(rest.Amount, 0, f.Issued)
+			l.fines.edit(int(f.ID)).FromClaim = fineValue{earnings: taken, penalty: rest, periods: onlyPeriod(0)}
 		}
 		l.saveBook(b)
 	}

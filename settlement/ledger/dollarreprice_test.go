@@ -186,3 +186,19 @@ func TestM17_OldPeriodsAreDropped(t *testing.T) {
 	s := trade(t, parseTrade("L1000 s20 e100 "+strings.Repeat("L125 S45 L1000 S45 ", 66)+"N20 V100 C1"))
 	s.wantInTheEnd(132*4*usd, 0)
 }
+
+func TestM20_TheRevisionKeepsTheValueOfAFineInEscrow(t *testing.T) {
+	for _, script := range []string{"e400 J4010", "e400", "e400 S20 e100", "R2 E2 J100", "J4000 e1000"} {
+		var got [2]wealth
+		for i, revision := range []string{"", " ^"} {
+			s := newTraderAt(t, ledger.RevisionDollars)
+			s.stakeBought(tradersStake)
+			s.playAll("L1000 L125 " + script + revision)
+			s.wait(8)
+			got[i] = s.wealth()
+		}
+		if !got[0].isNear(got[1]) {
+			t.Errorf("%s: got %+v without the revision, and %+v with it", script, got[0], got[1])
+		}
+	}
+}

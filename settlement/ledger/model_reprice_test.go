@@ -369,7 +369,7 @@ func TestM20_ClaimsAndFinesOutlastTheRevision(t *testing.T) {
 	s.fine(100 * joule)
 	s.must(ledger.RevisionClaims.Command())
 	s.sell(147 * usd)
-	s.wantInTheEnd(137*usd, 0)
+	s.wantInTheEnd(147*usd*8230/8330, 0) // the fine keeps the claim's average exchange rate
 }
 
 // The fine is worth 49 USD. The claim has an eighth of its JOULE, and the stake pays the rest.
