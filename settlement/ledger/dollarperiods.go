@@ -131,13 +131,43 @@ func (l *Ledger) bookOf(id SupplierID) *claimBook {
 	default:
 		b.periods = append(b.periods, claimPeriod{periodEarnings: recent})
 	}
-	if len(b.periods) > claimPeriodsMax {
-		b.dropOldest()
-	}
 	return b
 }
 
 func (b *claimBook) latest() *claimPeriod { return &b.periods[len(b.periods)-1] }
+
+// dropPeriod fixes the price of the payouts that are smallest for their age, so that tiny payouts can't push a
+// large one out. It merges their period with the next. current is the book with its pending changes.
+func (b *claimBook) dropPeriod(current *claimBook) {
+	weight := func(p *claimPeriod) NUSD {
+		return plus(p.payouts.Dollars, worth(int64(p.payouts.Amount), p.highest)) / NUSD(max(1, b.latest().number-p.number))
+	}
+	var least int
+	var taken DollarClaim
+	var sold NJ
+	f := claimFold{next: claimPool{released: b.released}}
+	for i := range len(b.periods) - 1 {
+		p, before := &current.periods[i], f
+		f.add(p, false)
+		isSettled := *p == b.periods[i] && p.cover.isEmpty() && p.uncollected.isEmpty()
+		paysForItself := before.next.payouts.isEmpty() && f.next.payouts.isEmpty() && f.next.released == before.next.released
+		if isSettled && paysForItself && weight(p) < weight(&current.periods[least]) {
+			least = i
+			taken = f.last.earned.minus(f.last.deducted).minus(f.claim())
+			sold = f.sold - before.sold
+		}
+	}
+	if least == 0 {
+		b.dropOldest()
+		return
+	}
+	next := &b.periods[least+1]
+	next.earned = next.earned.plus(b.periods[least].earned)
+	next.add(b.periods[least].deductions)
+	next.takenBack = next.takenBack.plus(taken)
+	b.sold -= sold
+	b.periods = slices.Delete(b.periods, least, least+1)
+}
 
 // dropOldest fixes the prices of the oldest period, and adds what it leaves to the next period.
 func (b *claimBook) dropOldest() {
@@ -169,13 +199,13 @@ func (l *Ledger) periodsOf(b *claimBook, id LeaseID) periodSpan {
 }
 
 // apply adds a change to its periods, which share its deductions in proportion to their earnings.
-// The oldest period stands in for those that were dropped.
+// The next period stands in for one that was dropped.
 func (b *claimBook) apply(c claimChange) {
 	periods := b.periods
 	for len(periods) > 1 && periods[0].number < c.periods.first {
 		periods = periods[1:]
 	}
-	for len(periods) > 1 && periods[len(periods)-1].number >= c.periods.end {
+	for len(periods) > 1 && periods[len(periods)-2].number+1 >= c.periods.end {
 		periods = periods[:len(periods)-1]
 	}
 	var earned DollarClaim

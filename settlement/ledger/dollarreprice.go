@@ -52,6 +52,9 @@ func (l *Ledger) claimOf(b *claimBook) DollarClaim {
 
 // saveBook stores a book and its claim. It must follow the event's transfers, and precede any new earnings.
 func (l *Ledger) saveBook(b *claimBook) {
+	if len(b.periods) > claimPeriodsMax {
+		b.dropPeriod(l.withPending(b))
+	}
 	current := l.withPending(b)
 	hasPayouts := !current.fold().last.payouts.isEmpty()
 	for i := range b.periods {

@@ -202,3 +202,38 @@ func TestM20_TheRevisionKeepsTheValueOfAFineInEscrow(t *testing.T) {
 		}
 	}
 }
+
+func TestM20_TinyPayoutsDoNotFixAnEarlierPrice(t *testing.T) {
+	for _, tiny := range []string{"L500 J1 ", "L500 s1 L500 N1 "} {
+		later := strings.Repeat(tiny, 140)
+		var got [2]wealth
+		for i, script := range []string{"C2 J400 " + later, "J400 " + later + "C2"} {
+			s := newTrader(t)
+			s.stakeBought(tradersStake)
+			s.playAll("L1000 L125 " + script)
+			s.l = throughSnapshot(t, s.l)
+			got[i] = s.wealth()
+		}
+		if off := got[0].claimUSD - got[1].claimUSD; max(off, -off) > 25*cent { // 13 payouts of 5 cents keep their price
+			t.Errorf("%s: got %+v and %+v", tiny, got[0], got[1])
+		}
+	}
+}
+
+func TestM20_MergedPeriodsKeepTheClaim(t *testing.T) {
+	s := newTrader(t)
+	var nj, nusd float64
+	for i := range 160 {
+		rate := []ledger.NUSD{lowRate, highRate, highRate}[i%3]
+		paid, sold := int64(1+i%7*30)*joule, int64(1+i%5*6)*usd
+		s.play(claimEvent{kind: 'L', lease: i, rate: rate})
+		s.play(claimEvent{kind: 'J', amount: paid})
+		s.play(claimEvent{kind: 'S', amount: sold})
+		nj += float64(jouleAt(rate, 49))
+		nusd += 49 * usd
+		left := 1 - float64(paid)/nj - float64(sold)/nusd
+		nj *= left
+		nusd *= left
+	}
+	s.wantClaim(ledger.DollarClaim{Amount: ledger.NJ(nj), Dollars: ledger.NUSD(nusd)}, 0)
+}
