@@ -149,3 +149,57 @@ func TestM19_TheAuditFindsDollarsThatWereNotEarned(t *testing.T) {
 		t.Errorf("got findings %v, want one about the sales", r.Findings)
 	}
 }
+
+// newSeller adds a supplier without a stake, and returns a function that runs a lease on its host.
+func (w *world) newSeller() (id ledger.SupplierID, earn func() ledger.LeaseID) {
+	w.agree(&ledger.CreateSupplier{Name: "unstaked"})
+	w.enroll("unstaked-1", "unstaked").must(10)
+	w.agree(&ledger.SetOffer{Host: "unstaked-1", Prices: ledger.Prices{Base: usd, CPU: 4 * usd}})
+	return w.l.SupplierCount(), func() ledger.LeaseID {
+		w.do(openLease("unstaked-1", "checker", fmt.Sprint("unstaked-", w.keys))).must(10)
+		w.use("unstaked-1", true, 900, 700, w.l.LeaseCount()).must(1000)
+		return w.l.LeaseCount()
+	}
+}
+
+func (w *world) requestForNewSeller(currency ledger.Currency, amount int64) ledger.WithdrawalID {
+	w.agree(&ledger.RequestWithdrawal{Party: ledger.PartySupplier, Name: "unstaked", Currency: currency, Amount: amount, To: "there"})
+	return w.l.WithdrawalCount()
+}
+
+func TestM20_ACorrectionInASuppliersFavourPassesTheAudit(t *testing.T) {
+	w := fullScript()
+	id, earn := w.newSeller()
+	lease := earn()
+	entry := w.l.EntryCount()
+	earned := int64(w.l.DollarClaim(id).Amount)
+	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.requestForNewSeller(ledger.JOULE, earned), Ref: "chain"})
+	rate, _ := w.l.Rate()
+	w.agree(&ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule * 95 / 100})
+	earn()
+	w.requestForNewSeller(ledger.USD, 200_000)
+	leg := ledger.CorrectionLeg{From: ledger.PartyTreasury, To: ledger.PartySupplier, Currency: ledger.JOULE, Amount: earned}
+	w.agree(&ledger.Correct{Lease: lease, Entry: entry, Operator: "ann", Why: "w", Legs: []ledger.CorrectionLeg{leg}})
+	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
+}
+
+func TestM20_AFineThatIsCollectedLaterPassesTheAudit(t *testing.T) {
+	w := fullScript()
+	id, earn := w.newSeller()
+	lease := earn()
+	breach := ledger.FineCase{Lease: lease, Reason: ledger.FineBreach, Evidence: []ledger.Evidence{{Entry: w.l.EntryCount()}}}
+	sale := w.requestForNewSeller(ledger.USD, int64(w.l.DollarClaim(id).Dollars))
+	w.agree(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{FactorPPM: 100, UnbondMs: w.l.Policy().Stake.UnbondMs}})
+	schedule := w.l.Policy().Fines
+	schedule.Rules = []ledger.FineRule{{Reason: ledger.FineBreach, SharePPM: 100_000}}
+	w.agree(&ledger.SetFineSchedule{FineSchedule: schedule})
+	w.agree(&ledger.ProposeFine{FineCase: breach, Operator: "ann", Why: "w"})
+	approval := &ledger.ApproveFine{Fine: w.l.FineCount(), Operator: "bob"}
+	w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "bob", approval)).must(10)
+	w.agree(&ledger.FailWithdrawal{Withdrawal: sale, Why: "closed"})
+	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
+}

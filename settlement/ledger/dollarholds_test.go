@@ -181,7 +181,7 @@ func TestM20_AHoldLeavesPayableWhatItsCorrectionWould(t *testing.T) {
 	}
 }
 
-// In each turn a card pays for a lease and is held for five turns, and the supplier takes half of what is payable.
+// In each turn a card pays for a lease and is held for five turns, and the supplier takes all that is payable.
 func TestM20_PayoutsInJouleLeaveDollarsPayableBesideCardHolds(t *testing.T) {
 	s := newTrader(t)
 	var unpaid int
@@ -193,8 +193,8 @@ func TestM20_PayoutsInJouleLeaveDollarsPayableBesideCardHolds(t *testing.T) {
 			unpaid++
 		}
 		if turn%2 == 0 {
-			s.sell(payable / 2)
-		} else if amount := int64(s.l.Payable(s.now, 1)) / 2; amount > 0 {
+			s.sell(payable)
+		} else if amount := int64(s.l.Payable(s.now, 1)); amount > 0 {
 			s.payOut(earningsRequest(amount))
 		}
 	}

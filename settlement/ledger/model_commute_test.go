@@ -163,7 +163,8 @@ func trade(t fataler, events []claimEvent) *trader {
 	return s
 }
 
-// payWhatIsDue moves the JOULE that can stay due after a fine has emptied the balance. Any void does that.
+// payWhatIsDue moves the JOULE that can stay due after a fine has emptied the balance, or after a correction
+// in the supplier's favour. Any void does that.
 func (s *trader) payWhatIsDue() {
 	s.must(&ledger.Unbond{Supplier: "west-dc", Amount: tradersStake / 2 * joule})
 	s.wait(22)
@@ -218,6 +219,11 @@ func drawStories(t *rapid.T, rates []ledger.NUSD) (stories []claimStory) {
 		}
 		add(steps, rapid.IntRange(0, len(rates)-1).Draw(t, "earliest"), amount)
 	}
+	// The manual lists the limit: while a fine has JOULE without a claim in escrow, payouts take from the claim.
+	voidsFine := slices.ContainsFunc(stories, func(s claimStory) bool { return strings.ContainsAny(s.steps, "Ee") })
+	if !voidsFine && rapid.Bool().Draw(t, "grant") {
+		add("G", rapid.IntRange(0, len(rates)-1).Draw(t, "lease"), rapid.SampledFrom([]int64{50, 500, 2000}).Draw(t, "amount")*joule)
+	}
 	return stories
 }
 
@@ -252,7 +258,7 @@ func drawOrder(t *rapid.T, rates []ledger.NUSD, stories []claimStory, passEarnin
 }
 
 // exactStage sums what follows one lease's earnings. It knows no order, and no story that was undone.
-type exactStage struct{ joule, dollars, paidJoule, paidDollars int64 }
+type exactStage struct{ joule, dollars, granted, paidJoule, paidDollars int64 }
 
 func exactStages(rates []ledger.NUSD, stories []claimStory, refusals map[int]bool) []exactStage {
 	stages := make([]exactStage, len(rates))
@@ -270,6 +276,8 @@ func exactStages(rates []ledger.NUSD, stories []claimStory, refusals map[int]boo
 		switch s.steps {
 		case "C":
 			add(s.lease, -s.amount, rates[s.lease])
+		case "G":
+			stages[s.lease].granted += s.amount
 		case "RF":
 			add(s.lease, -jouleAt(rates[s.lease], 49), rates[s.lease])
 			add(s.lease, -jouleAt(s.rate, 1), s.rate)
@@ -292,7 +300,7 @@ func exactWealth(rates []ledger.NUSD, stages []exactStage) (nj, nusd int64, ok b
 	least := func(all ...*big.Rat) *big.Rat { return slices.MinFunc(all, (*big.Rat).Cmp) }
 	owned, claimed, dollars := whole(0), whole(0), whole(0)
 	for i, stage := range stages {
-		owned = less(owned, whole(-stage.joule))
+		owned = less(owned, whole(-stage.joule-stage.granted))
 		claimed = less(claimed, whole(-stage.joule))
 		dollars = less(dollars, whole(-stage.dollars))
 		if stage.paidJoule > 0 || stage.paidDollars > 0 {
@@ -328,10 +336,11 @@ func TestM20_AllEventsCommute(t *testing.T) {
 		passEarnings := rapid.Bool().Draw(t, "pass earnings")
 		var runs [2]*trader
 		var isSolvent bool
+		isGranted := slices.ContainsFunc(stories, func(s claimStory) bool { return s.steps == "G" })
 		for i := range runs {
 			events := drawOrder(t, rates, stories, passEarnings)
 			runs[i] = trade(t, events)
-			if runs[i].balance("stake/west-dc", ledger.JOULE) < tradersStake*joule {
+			if isGranted || runs[i].balance("stake/west-dc", ledger.JOULE) < tradersStake*joule {
 				runs[i].payWhatIsDue()
 			}
 			got := runs[i].wealth()
@@ -347,6 +356,8 @@ func TestM20_AllEventsCommute(t *testing.T) {
 			counts["the orders accept different events"]++
 		case !isSolvent && passEarnings: // the stake pays a fine before the next earnings, and those pay it afterwards
 			counts["overpaid, and events pass earnings"]++
+		case !isSolvent && isGranted: // the same, for JOULE from a correction
+			counts["overpaid, and corrected in the supplier's favour"]++
 		case !runs[0].wealth().isNear(runs[1].wealth()):
 			t.Fatalf("one order gives %+v, and the other %+v", runs[0].wealth(), runs[1].wealth())
 		default:
@@ -375,5 +386,27 @@ func TestM18_PayoutsDuringAHoldLeaveEnoughForItsCorrection(t *testing.T) {
 			}
 		}
 		s.must(s.correction(s.leases[held], jouleAt(rates[held], 49)))
+	})
+}
+
+func TestM18_PayoutsDuringSeveralHoldsLeaveEnoughForEachCorrection(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		rates := rapid.SliceOfN(tradedRates, 3, 6).Draw(t, "rates")
+		s := newTrader(t)
+		var held []int
+		for lease, rate := range rates {
+			s.play(claimEvent{kind: 'L', lease: lease, rate: rate})
+			if rapid.Bool().Draw(t, "held") {
+				s.play(claimEvent{kind: 'H', lease: lease})
+				held = append(held, lease)
+			}
+			if amount := int64(s.l.Payable(s.now, 1)) * rapid.Int64Range(0, 3).Draw(t, "thirds in JOULE") / 3; amount > 0 {
+				s.payOut(earningsRequest(amount))
+			}
+			s.sell(int64(s.l.PayableDollars(s.now, 1)) * rapid.Int64Range(0, 2).Draw(t, "halves in USD") / 2)
+		}
+		for _, lease := range rapid.Permutation(held).Draw(t, "order") {
+			s.must(s.correction(s.leases[lease], jouleAt(rates[lease], 49)))
+		}
 	})
 }
