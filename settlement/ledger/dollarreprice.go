@@ -193,11 +193,17 @@ func (b *claimBook) payWithOtherJoule(since uint32, amount NJ) {
 // joulePayout returns the change for a payout that leaves the supplier so much JOULE. Its other JOULE goes first.
 // JOULE counts as other only if it does so however the open sales and the fines in escrow end.
 func (l *Ledger) joulePayout(b *claimBook, paid, left NJ) claimChange {
-	claimedIn := func(f *claimFold, left NJ) NJ {
-		replacesStake := max(0, b.fromStake-f.covered)
+	claimedIn := func(f *claimFold, left, fromStake NJ) NJ {
+		replacesStake := max(0, fromStake-f.covered)
 		return min(paid, f.joule()+f.collected+replacesStake, replacesStake-b.otherJoule(f, left))
 	}
-	claimed := max(claimedIn(l.withPending(b).fold(), left), claimedIn(b.with(nil).fold(), left+l.finedEarnings(b.supplier)))
+	fromStake := b.fromStake
+	for _, f := range l.finesInEscrow(b.supplier) {
+		fromStake = NJ(addSat(int64(fromStake), int64(f.Plan.FromStake+f.Plan.FromUnbonding)))
+	}
+	ifFinal := claimedIn(l.withPending(b).fold(), left, fromStake)
+	ifUndone := claimedIn(b.with(nil).fold(), left+l.finedEarnings(b.supplier), b.fromStake)
+	claimed := max(ifFinal, ifUndone)
 	return claimChange{periods: onlyPeriod(b.latest().number), payout: DollarClaim{Amount: max(0, claimed)}}
 }
 

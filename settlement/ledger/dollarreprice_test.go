@@ -67,6 +67,7 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		"less of it than was paid out":        {two, "G310 J400 S10", "J400 S10 G310", 8600},
 		"the same over two periods":           {two, "G500 J400 L500 J100 S10", "J400 L500 J100 S10 G500", 13700},
 		"a sale that it makes cheaper":        {"L1000 ", "G400 J400 L125 S10", "J400 L125 S10 G400", 8800},
+		"a payout beside a stake in escrow":   {"L1000 S1 L125 j80 X500 R2 ", "f400 S1 X400 f200 Y80 X500 F2", "F2 f400 X400 f200 S1 Y80", 1275},
 		"a recorded payout":                   {two, "P400 C2", "C2 P400", 900},
 		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
 	} {
