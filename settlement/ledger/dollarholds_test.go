@@ -148,18 +148,6 @@ func TestM20_ALeasesCardEarningsKeepTheirOwnValue(t *testing.T) {
 	})
 }
 
-// The treasury has no JOULE for the last lease until after its chargeback.
-func TestM18_AHoldOnUnconvertedEarningsRepricesNoEarlierPayout(t *testing.T) {
-	s := newTrader(t)
-	s.playAll("L125 J2000")
-	s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
-	s.play(claimEvent{kind: 'L', lease: 1, rate: highRate})
-	s.playAll("H2")
-	s.must(&ledger.Mint{Amount: 10_000 * joule, Ref: "more"})
-	s.playAll("X1000")
-	s.wantCents(2400)
-}
-
 func TestM18_ACorrectionOfAForgottenLeaseReducesItsHold(t *testing.T) {
 	s := trade(t, parseTrade("L1000 S10 L125 H2"))
 	le := s.lease(s.leases[1])

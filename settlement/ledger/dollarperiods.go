@@ -52,11 +52,6 @@ type periodSpan struct{ first, end uint32 }
 
 func onlyPeriod(number uint32) periodSpan { return periodSpan{number, number + 1} }
 
-// currentPeriod returns the period of a supplier's next earnings.
-func (l *Ledger) currentPeriod(id SupplierID) periodSpan {
-	return onlyPeriod(l.suppliers.get(int(id)).recent.number)
-}
-
 // Fields implements Lister.
 func (s *periodSpan) Fields(f *Fields) {
 	Num(f, "first_period", &s.first)

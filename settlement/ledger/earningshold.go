@@ -46,7 +46,7 @@ type EarningsHold struct {
 	Unconverted NUSD // the part of Charged that the supplier hasn't been paid for yet
 	Dollars     NUSD // the part of the supplier's DollarClaim that is held
 
-	// Periods are those of its leases, from RevisionClaims on. Leases that began in different periods have a hold each,
+	// Periods are those of its leases' parts, from RevisionClaims on. Parts that began in different periods have a hold each,
 	// the latest first, because their corrections would reprice different payouts.
 	Periods periodSpan
 }

@@ -200,7 +200,7 @@ func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
 	earned.Reason, earned.Until = last.reason, last.until
 	if l.follows(RevisionClaims) {
-		le.Parts.spend(last.until, l.currentPeriod(earned.Supplier))
+		le.Parts.spend(last.until, onlyPeriod(l.suppliers.get(int(earned.Supplier)).recent.number))
 		earned.Periods = le.Parts.list[0].periods
 	}
 	l.earningsHolds.add(earned.cut(atRisk))
@@ -245,7 +245,7 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, si
 	leases := l.leasesOpenSince(id, since)
 	if l.follows(RevisionDollars) {
 		lacking = l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
-			return EarningsHold{Charged: h.Unconverted, Unconverted: h.Unconverted, Periods: h.Periods}
+			return EarningsHold{Charged: h.Unconverted, Unconverted: h.Unconverted}
 		})
 	}
 	l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
@@ -299,8 +299,7 @@ func (l *Ledger) earnedInParts(id LeaseID) []EarningsHold {
 		return []EarningsHold{l.earnedBy(id)}
 	}
 	le := l.leases.get(int(id))
-	next := cmp.Or(le.Parts.list[0].periods, l.currentPeriod(l.supplierOf(le.supplier)))
-	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted, Periods: next}}
+	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted}}
 	for _, p := range le.partsOf(l.earningsOf(id)) {
 		earned = append(earned, EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods})
 	}
