@@ -299,8 +299,13 @@ func exactWealth(rates []ledger.NUSD, stages []exactStage) (nj, nusd int64, ok b
 	less := func(a, b *big.Rat) *big.Rat { return new(big.Rat).Sub(a, b) }
 	least := func(all ...*big.Rat) *big.Rat { return slices.MinFunc(all, (*big.Rat).Cmp) }
 	owned, claimed, dollars := whole(0), whole(0), whole(0)
+	var granted int64 // payouts take this JOULE first, and then leave the claim alone
 	for i, stage := range stages {
-		owned = less(owned, whole(-stage.joule-stage.granted))
+		granted += stage.granted
+		fromGranted := min(granted, stage.paidJoule)
+		granted -= fromGranted
+		stage.paidJoule -= fromGranted
+		owned = less(owned, whole(-stage.joule))
 		claimed = less(claimed, whole(-stage.joule))
 		dollars = less(dollars, whole(-stage.dollars))
 		if stage.paidJoule > 0 || stage.paidDollars > 0 {
@@ -325,7 +330,7 @@ func exactWealth(rates []ledger.NUSD, stages []exactStage) (nj, nusd int64, ok b
 		}
 	}
 	floor := func(r *big.Rat) int64 { return new(big.Int).Quo(r.Num(), r.Denom()).Int64() }
-	return floor(owned), floor(dollars), true
+	return floor(owned) + granted, floor(dollars), true
 }
 
 func TestM20_AllEventsCommute(t *testing.T) {
