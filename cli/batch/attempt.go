@@ -39,12 +39,7 @@ func (f *follower) startAttempt(ctx context.Context, alloc string) *attempt {
 // any are missing. If the task is not known to have ended, its host is gone and finish
 // doesn't wait.
 func (a *attempt) finish() error {
-	defer a.cancel()
-	isLost := a.running.Err() == nil
-	if isLost {
-		a.cancel()
-	}
-	a.workers.Wait()
+	isLost := a.awaitWorkers()
 	if a.filesErr != nil && !isLost {
 		a.fetchRescued()
 	}
@@ -52,6 +47,16 @@ func (a *attempt) finish() error {
 		return &Error{exitIncomplete, err}
 	}
 	return nil
+}
+
+func (a *attempt) awaitWorkers() (isLost bool) {
+	defer a.cancel()
+	isLost = a.running.Err() == nil
+	if isLost {
+		a.cancel()
+	}
+	a.workers.Wait()
+	return isLost
 }
 
 // fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.

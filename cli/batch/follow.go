@@ -221,7 +221,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	case f.spec.Stdin:
 		return f.stdinConsumedError()
 	default:
-		_ = old.finish() // the new attempt replaces whatever the old one failed to deliver
+		old.awaitWorkers() // the new attempt replaces whatever the old one failed to deliver
 		f.repeated = f.repeated || old.wroteStdout
 		f.printStatus("%s: its host was lost or drained, restarting on %s", f.name, a.NodeName)
 	}

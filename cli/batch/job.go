@@ -67,7 +67,8 @@ type Spec struct {
 	Mounts     volume.Mounts // an Input mount beside In has the same files, which older hosts get from this machine
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
-	RescueVolume string // as in batchinit.Config
+	RescueVolume    string // as in batchinit.Config
+	RegionHasBucket bool   // false: not known
 	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
 	FetchRescued func(job, alloc string, checkpointNames []string) error
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
@@ -170,8 +171,8 @@ func (s *Spec) addInit(job *api.Job, task *api.Task) {
 		RescueVolume: s.RescueVolume}
 	if s.RescueVolume != "" {
 		job.SetMeta(volume.RescueMeta, s.RescueVolume)
-		// A run that needs nothing from its client can move while the client sleeps.
-		config.AwaitStart = s.Stdin || slices.ContainsFunc(s.dirs(), func(d dir) bool { return d.sent })
+		needsClient := s.Stdin || slices.ContainsFunc(s.dirs(), func(d dir) bool { return d.sent })
+		config.StartsAlone = s.RegionHasBucket && !needsClient
 	}
 	if s.Mounts.AnySaved() {
 		config.VolumesEvery = s.CheckpointEvery

@@ -192,16 +192,16 @@ func TestTheClientSendsItsInputOnlyIfTheHostAsks(t *testing.T) {
 }
 
 func TestR4_OnlyARunThatNeedsItsClientWaitsForIt(t *testing.T) {
-	const rescue = "run.1:/out:results"
 	for spec, waits := range map[*Spec]bool{
-		{Out: "o", RescueVolume: rescue}:                  false,
-		{Out: "o"}:                                        true,
-		{Out: "o", RescueVolume: rescue, In: "i"}:         true,
-		{Out: "o", RescueVolume: rescue, Checkpoint: "c"}: true,
-		{Out: "o", RescueVolume: rescue, Stdin: true}:     true,
+		{Out: "o", RegionHasBucket: true}:                  false,
+		{Out: "o"}:                                         true,
+		{Out: "o", RegionHasBucket: true, In: "i"}:         true,
+		{Out: "o", RegionHasBucket: true, Checkpoint: "c"}: true,
+		{Out: "o", RegionHasBucket: true, Stdin: true}:     true,
 	} {
+		spec.RescueVolume = "run.1:/out:results"
 		config := spec.Job().TaskGroups[0].Tasks[0].Env[batchinit.ConfigVariable]
-		if strings.Contains(config, "await_start") != waits {
+		if strings.Contains(config, "starts_alone") == waits || !strings.Contains(config, "await_start") {
 			t.Errorf("got %s, want it to wait: %t", config, waits)
 		}
 	}

@@ -24,7 +24,7 @@ func (a *attempt) transfer(ctx context.Context) error {
 	if err := a.start(ctx); err != nil {
 		a.abortIfRunning(ctx, err)
 		if a.spec.fetches() {
-			return errors.New("no files were fetched: the command wasn't started")
+			return errors.New("no files were fetched: joule run couldn't reach the task before it ended")
 		}
 		return nil // a short command may end before Start is answered
 	}

@@ -14,6 +14,8 @@ const (
 	fetchedFile = ".joule-fetched"
 	// awaitFetchMax is how long one request waits for that file. A stopped task may have only 5 s in all.
 	awaitFetchMax = 2 * time.Second
+	// startAloneAfter gives a client that can't reach its task time to stop it.
+	startAloneAfter = 30 * time.Second
 	// lastReportWait is how long a task whose client has all its files waits for hostd to tell the run's record.
 	lastReportWait = 10 * time.Second
 )
@@ -29,6 +31,10 @@ func (f Files) awaitStart(c Config, control *listener) error {
 		if err := f.writeJSON(name, true); err != nil {
 			return err
 		}
+	}
+	if c.StartsAlone && !wantsInput {
+		control.await(control.start, startAloneAfter)
+		return nil
 	}
 	if (c.AwaitStart || wantsInput) && !control.await(control.start, idleTimeout) {
 		return fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)

@@ -64,3 +64,14 @@ func TestATaskWhoseClientHasAllFilesNeedsNoHostd(t *testing.T) {
 		}
 	})
 }
+
+func TestR4_ATaskThatNeedsNoFilesStartsWithoutItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct{ startsAlone, wantsInput, starts bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
+			err := Files{}.awaitStart(Config{AwaitStart: true, StartsAlone: c.startsAlone}, &listener{wantInput: messageIf(c.wantsInput)})
+			if (err == nil) != c.starts {
+				t.Errorf("%+v: got %v", c, err)
+			}
+		}
+	})
+}

@@ -129,6 +129,8 @@ type Config struct {
 	// RescueVolume is a mount of the mode volume.Results, for the results that `joule run` hasn't fetched. The job's
 	// metadata names it too. Hosts of release 0.6 ignore it.
 	RescueVolume string `json:"rescue_volume,omitempty"`
+	// StartsAlone lets the command start without Start, so that a run can move while its client sleeps.
+	StartsAlone bool `json:"starts_alone,omitempty"`
 }
 
 // Mounts returns the task's volumes and caches. hostd starts no task whose list is malformed.

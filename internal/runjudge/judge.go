@@ -72,6 +72,7 @@ type Facts struct {
 	Detached   bool
 	TimeLimit  time.Duration // 0: none
 	UsesBucket bool
+	ReadsStdin bool // so its own client stops it after a lost host
 }
 
 func (f *Facts) alloc(attempt *joulev1.RunAttempt) *api.AllocationListStub {
@@ -194,7 +195,7 @@ func (f *Facts) goesOn(v Verdict) bool {
 
 // wasStoppedBetweenAttempts reports whether a run would have gone on after a failed attempt, had it not been stopped.
 func (f *Facts) wasStoppedBetweenAttempts(run *joulev1.Run, v Verdict) bool {
-	if v.Attempt == nil || stateAfter(v.Attempt) != joulev1.RunFailed {
+	if v.Attempt == nil || stateAfter(v.Attempt) != joulev1.RunFailed || f.ReadsStdin {
 		return false
 	}
 	isRecorded := run.Cause == joulev1.RunCauseStopped && run.EndedUnixMs == v.Attempt.EndedUnixMs

@@ -171,3 +171,14 @@ func TestWhatARunHasLost(t *testing.T) {
 		}
 	}
 }
+
+func TestARunWithStandardInputFailsWithItsHost(t *testing.T) {
+	for readsStdin, want := range map[bool]string{true: joulev1.RunCauseHostLost, false: joulev1.RunCauseStopped} {
+		f, run := factsOf(allocs{lost(ended(killing, exit(0)))}), &joulev1.Run{}
+		f.Job, f.ReadsStdin = Withdrawn, readsStdin
+		Judge(run, f)
+		if run.Cause != want {
+			t.Errorf("got %s, want %s", run.Cause, want)
+		}
+	}
+}

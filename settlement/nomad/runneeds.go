@@ -11,6 +11,7 @@ import (
 type RunNeeds struct {
 	TimeLimit   time.Duration `json:"time_limit_ns"`
 	NeedsClient bool          `json:"await_start"` // `joule run` passes it files or standard input
+	ReadsStdin  bool          `json:"stdin"`
 	UsesBucket  bool          `json:"-"`
 }
 

@@ -36,3 +36,12 @@ func TestR4_StopFindsARunBetweenTwoAttempts(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestR3_OnlyAFailedRunGetsAnEarlierAttemptsRescuedFiles(t *testing.T) {
+	attempts := []*joulev1.RunAttempt{{LeaseId: 1, StartedUnixMs: 1, Files: &joulev1.RunFiles{Complete: true}}, {LeaseId: 2, StartedUnixMs: 2}, {LeaseId: 3}}
+	for state, want := range map[string]uint64{joulev1.RunFailed: 1, joulev1.RunSucceeded: 2} {
+		if got := lastLease(&joulev1.Run{State: state, Attempts: attempts}); got != want {
+			t.Errorf("%s: got lease %d, want %d", state, got, want)
+		}
+	}
+}

@@ -168,8 +168,14 @@ type endedRun struct {
 	keepsNewer    bool   // files that have changed here since its last snapshot stay
 }
 
-// lastLease returns that of the last attempt that has started, or 0.
+// lastLease returns that of the last attempt that has started, or 0. For a run that hasn't succeeded, it prefers an
+// attempt that has saved its files.
 func lastLease(run *joulev1.Run) uint64 {
+	for _, attempt := range slices.Backward(run.Attempts) {
+		if run.State != joulev1.RunSucceeded && attempt.Files.GetComplete() {
+			return attempt.LeaseId
+		}
+	}
 	for _, attempt := range slices.Backward(run.Attempts) {
 		if attempt.StartedUnixMs != 0 {
 			return attempt.LeaseId
@@ -183,8 +189,12 @@ func fetchResultsOf(in *frame.Invocation, run *endedRun, out string) error {
 	if err != nil {
 		return err
 	}
-	if run.rescuedBy != 0 { // the volume exists only if `joule run` hasn't got the files
-		_, err := vs.list(run.mount.Name)
+	if run.rescuedBy != 0 {
+		found, err := vs.list(run.mount.Name)
+		isRescue := func(s *joulev1.VolumeSnapshot) bool { return s.LeaseId == run.rescuedBy }
+		if err == nil && !slices.ContainsFunc(found.Volumes[0].Snapshots, isRescue) { // an earlier attempt has made the volume
+			return nil
+		}
 		if err != nil && run.seemsFetched { // its exit code needs no bucket
 			return nil
 		}

@@ -8,10 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // resultsMount names a new volume for a run's local --out and --checkpoint. Its Path is "" if the run has neither.
@@ -109,11 +111,24 @@ func leaseOf(in *frame.Invocation, job, alloc string) (uint64, error) {
 	return 0, fmt.Errorf("the record of %s has no lease of allocation %s", job, alloc)
 }
 
+// regionHasBucket asks for a volume that doesn't exist yet. It gives up soon, because the run works without the bucket.
+func regionHasBucket(in *frame.Invocation, o *frame.JobOptions, name string) bool {
+	vs, err := dialVolumesOfRun(in, o)
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(in.CLI.Context, time.Second)
+	defer cancel()
+	_, err = callVolumes(ctx, vs, volumeAPI.ListVolumes, &joulev1.ListVolumesRequest{Customer: vs.customer.Name, Name: name})
+	return frame.ExitCode(err) == frame.ExitNotFound
+}
+
 // prepareRescue lets the host store the results that this process doesn't fetch in time, as when its machine sleeps (rule R3).
 func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) afterRun {
 	destination{Out: run.to.Out}.remember(in, run.mount.Name) // for `joule wait`, if this process is killed
 	wasNeeded := false
 	o.RescueVolume = run.mount.String()
+	o.RegionHasBucket = regionHasBucket(in, o, run.mount.Name)
 	o.FetchRescued = func(job, alloc string, checkpointNames []string) error {
 		wasNeeded, run.mustHaveFiles, run.to.CheckpointNames = true, true, checkpointNames
 		in.CLI.Context = context.WithoutCancel(in.CLI.Context) // results arrive after Ctrl-C too

@@ -78,7 +78,8 @@ type JobSpec struct {
 	Mounts     volume.Mounts // an Input mount beside In has the same files, which older hosts get from this machine
 	ResultDirs []string      // "out" and "checkpoint", as far as the Results mount has them
 
-	RescueVolume string // as in batchinit.Config
+	RescueVolume    string // as in batchinit.Config
+	RegionHasBucket bool   // false: not known
 	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
 	FetchRescued func(job, alloc string, checkpointNames []string) error
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.

@@ -27,7 +27,7 @@ func (r *Run) deliverToClient(ctx context.Context) (isDelivered bool, err error)
 		err = r.storeVolumes(untilFetched, rescue, &r.state.Rescued)
 		r.release(ctx, rescue)
 		if err == nil {
-			r.reporter.note(ctx, "the files that joule run didn't fetch are in volume "+rescue[0].Name)
+			r.reporter.note(ctx, "joule run hasn't fetched all files yet, so a copy is in volume "+rescue[0].Name)
 			return true, nil
 		}
 	}

@@ -20,11 +20,12 @@ func (r *Run) store(ctx context.Context) error {
 	if isOutFirst {
 		outErr = repeat(ctx, r.storeOutput)
 	}
+	isOutDelayed := outErr != nil && time.Since(ended) >= loadPatience
 	if r.spansBuckets() {
 		r.resolveDoubtBriefly(ctx)
 	}
 	volumesErr := r.storeVolumes(ctx, r.savedVolumes(true), &r.state.VolumesStored)
-	if outErr != nil && len(r.state.Staged) > 0 {
+	if isOutDelayed && len(r.state.Staged) > 0 {
 		r.say(ctx, "the last checkpoint waits for --out%s", r.state.Staged.describe())
 	}
 	r.s3.Patience = storePatience
@@ -34,7 +35,7 @@ func (r *Run) store(ctx context.Context) error {
 	if !postponed {
 		r.release(ctx, r.savedVolumes(true))
 	}
-	if r.Config.BucketOut && (!isOutFirst || outErr != nil) {
+	if r.Config.BucketOut && (!isOutFirst || isOutDelayed) {
 		outErr = repeat(ctx, r.storeOutput)
 	}
 	isDelivered, clientErr := r.deliverToClient(ctx)

@@ -216,6 +216,7 @@ func (t *simTask) awaitMessages(count int) {
 	for range count {
 		select {
 		case <-t.messages:
+			time.Sleep(time.Nanosecond) // messages of one instant count once, whatever their order
 		case <-t.ctx.Done():
 		}
 	}
