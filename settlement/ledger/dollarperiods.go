@@ -144,12 +144,14 @@ func (b *claimBook) dropPeriod(current *claimBook) {
 	for i := range len(b.periods) - 1 {
 		p, before := &current.periods[i], f
 		f.add(p, false)
-		isSettled := *p == b.periods[i] && p.cover.isEmpty() && p.uncollected.isEmpty()
+		isSettled := p.deductions == b.periods[i].deductions && p.cover.isEmpty() && p.uncollected.isEmpty()
 		paysForItself := before.next.payouts.isEmpty() && f.next.payouts.isEmpty() && f.next.released == before.next.released
 		if isSettled && paysForItself && weight(p) < weight(&current.periods[least]) {
 			least = i
-			taken = f.last.earned.minus(f.last.deducted).minus(f.claim())
-			sold = f.sold - before.sold
+			paid := before
+			paid.add(&b.periods[i], false) // without open sales, which move to the next period
+			taken = paid.last.earned.minus(paid.last.deducted).minus(paid.claim())
+			sold = paid.sold - before.sold
 		}
 	}
 	if least == 0 {

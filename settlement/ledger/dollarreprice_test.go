@@ -205,7 +205,7 @@ func TestM20_TheRevisionKeepsTheValueOfAFineInEscrow(t *testing.T) {
 }
 
 func TestM20_TinyPayoutsDoNotFixAnEarlierPrice(t *testing.T) {
-	for _, tiny := range []string{"L500 J1 ", "L500 s1 L500 N1 "} {
+	for _, tiny := range []string{"L500 J1 ", "L500 s1 L500 N1 ", "L500 s1 "} {
 		later := strings.Repeat(tiny, 140)
 		var got [2]wealth
 		for i, script := range []string{"C2 J400 " + later, "J400 " + later + "C2"} {
