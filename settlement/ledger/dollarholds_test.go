@@ -193,3 +193,11 @@ func TestM20_PayoutsInJouleLeaveDollarsPayableBesideCardHolds(t *testing.T) {
 		s.takeBack(held, 100)
 	}
 }
+
+// JOULE from a correction in the supplier's favour adds no claim, so taking it back must leave other leases' claims.
+func TestM20_CorrectionsTakeALeasesClaimOnlyOnce(t *testing.T) {
+	for _, script := range []string{"C1 G490 C1", "G490 C1 C1"} {
+		s := trade(t, parseTrade("L1000 L1000 L1000 "+script))
+		s.wantInTheEnd(98*usd, 0)
+	}
+}

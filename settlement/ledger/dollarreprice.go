@@ -170,7 +170,7 @@ func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
 	}
 	var changes []claimChange
 	unclaimed := taken
-	for _, part := range le.partsOf(taken) {
+	for _, part := range le.partsOf(le.uncorrected(taken)) {
 		claimed := le.claimFor(part)
 		unclaimed -= claimed.Amount
 		changes = append(changes, claimChange{periods: cmp.Or(part.periods, l.periodsOf(b, id)), deductions: newDeductions(claimed, DollarClaim{})})

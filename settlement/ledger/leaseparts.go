@@ -81,6 +81,17 @@ func (le *LeaseRow) partsOf(amount NJ) []leasePart {
 	return parts
 }
 
+// uncorrected limits an amount to the earnings that no correction has taken yet. The rest came from corrections in the
+// supplier's favour. A forgotten lease has no parts, so its amount stays.
+func (le *LeaseRow) uncorrected(amount NJ) NJ {
+	if le.Parts == (leaseParts{}) {
+		return amount
+	}
+	scratch := le.Parts
+	_, lacking := scratch.take(amount)
+	return amount - lacking
+}
+
 func (le *LeaseRow) whole() leasePart {
 	return leasePart{paid: le.Paid, charged: le.Charged - le.Unconverted, periods: le.Periods}
 }
