@@ -201,3 +201,59 @@ func TestM20_CorrectionsTakeALeasesClaimOnlyOnce(t *testing.T) {
 		s.wantInTheEnd(98*usd, 0)
 	}
 }
+
+// Transfers pay for two leases. A card pays for two more, of which one is fined and the other corrected.
+func TestM18_AFinalFinePassesItsHoldToTheRemedy(t *testing.T) {
+	for _, c := range []struct {
+		steps   string
+		waiting ledger.Time
+		cents   int64
+	}{
+		{"chargeback correct fine", 60, 9700},
+		{"fine", 60, 9700},
+		{"fine chargeback", 60, 9700},
+		{"chargeback fine", 60, 9700},
+		{"fine chargeback", 0, 9700},
+		{"chargeback fine", 0, 9700},
+		{"fine withdraw chargeback", 0, 4800},
+	} {
+		for fined := range 2 {
+			t.Run(fmt.Sprint(c, fined), func(t *testing.T) {
+				s := newTrader(t)
+				s.playAll("L500 L500")
+				s.deposit("card", 100, c.waiting)
+				leases := []ledger.LeaseID{s.spend("dc-1", 50), s.spend("dc-1", 50)}
+				remedy := &ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.JOULE, Amount: 1000 * joule, To: "wallet"}
+				for step := range strings.FieldsSeq(c.steps) {
+					switch step {
+					case "chargeback":
+						s.must(reversal("dispute", 100))
+					case "correct":
+						s.must(s.correction(leases[fined], 980*joule))
+					case "withdraw":
+						s.payOut(remedy)
+					case "fine":
+						s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: leases[fined], Customer: "acme", Why: "w"}).ID)
+						s.play(claimEvent{kind: 'F'})
+						s.wait(1)
+					}
+					s.l = throughSnapshot(t, s.l)
+				}
+				s.wantCents(c.cents)
+				s.must(s.correction(leases[1-fined], 980*joule))
+				s.wantCents(c.cents)
+
+				remedy.Amount = 21 * joule // the supplier's own money has paid the penalty of 20 JOULE
+				s.refused(remedy, ledger.CodeInsufficient)
+				if c.steps == "fine" {
+					s.wait(60)
+					s.must(remedy)
+					return
+				}
+				s.must(&ledger.WriteOff{Customer: "acme", Amount: 100 * usd, Operator: "ann", Why: "w"})
+				s.refused(remedy, ledger.CodeInsufficient)
+				s.wantCents(c.cents)
+			})
+		}
+	}
+}

@@ -49,6 +49,20 @@ type EarningsHold struct {
 	// Periods are those of its leases' parts, from RevisionClaims on. Parts that began in different periods have a hold each,
 	// the latest first, because their corrections would reprice different payouts.
 	Periods periodSpan
+
+	// Fined says that a report's final fine has taken these earnings, from RevisionClaims on. The hold then no longer
+	// binds the supplier, only the customer's remedy: see checkRemedies.
+	Fined bool
+}
+
+func (h *EarningsHold) binds(id SupplierID) bool { return h.Supplier == id && !h.Fined }
+
+// holder tells a supplier's holds from its fined holds, which sort after all others.
+func (h *EarningsHold) holder() uint64 {
+	if h.Fined {
+		return 1<<32 + uint64(h.Supplier)
+	}
+	return uint64(h.Supplier)
 }
 
 // Fields implements Lister.
@@ -78,7 +92,7 @@ func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 }
 
 func compareHolds(a, b EarningsHold) int {
-	return cmp.Or(cmp.Compare(a.Customer, b.Customer), cmp.Compare(a.Supplier, b.Supplier),
+	return cmp.Or(cmp.Compare(a.Customer, b.Customer), cmp.Compare(a.holder(), b.holder()),
 		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until), cmp.Compare(b.Periods.first, a.Periods.first))
 }
 
@@ -170,7 +184,7 @@ func (l *Ledger) paymentHolds(now Time, id SupplierID) (holds earningsHolds) {
 		done = stored.Customer
 		for _, h := range l.holdsFrom(max(now, l.now), stored.Customer) {
 			holdsDollars := h.Dollars > claimRounding && l.follows(RevisionClaims)
-			if h.Supplier == id && (h.Amount > 0 || holdsDollars) {
+			if h.binds(id) && (h.Amount > 0 || holdsDollars) {
 				holds = append(holds, h)
 			}
 		}

@@ -257,9 +257,9 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, si
 // still lacking. part picks what is converted, or what isn't.
 // What corrections have recovered first pays for lostEarlier, so that two chargebacks don't both count it.
 func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []LeaseID, part func(EarningsHold) EarningsHold) NUSD {
-	alreadyHeld := map[SupplierID]NUSD{} // never ranged over
+	alreadyHeld := map[uint64]NUSD{} // by holder; never ranged over
 	for _, h := range l.earningsHolds.of(id) {
-		alreadyHeld[h.Supplier] = plus(alreadyHeld[h.Supplier], part(h).Charged)
+		alreadyHeld[h.holder()] = plus(alreadyHeld[h.holder()], part(h).Charged)
 	}
 	for _, lease := range leases {
 		recovered := part(EarningsHold{Charged: l.recovered(lease)}).Charged
@@ -273,7 +273,8 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 			earned := part(whole)
 			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
 			earned.Reason, earned.Until = HoldChargeback, UntilLifted
-			alreadyHeld[earned.Supplier] -= earned.cut(alreadyHeld[earned.Supplier]).Charged
+			earned.Fined = whole.Fined
+			alreadyHeld[earned.holder()] -= earned.cut(alreadyHeld[earned.holder()]).Charged
 			held := earned.cut(lacking)
 			l.earningsHolds.add(held)
 			lacking -= held.Charged
@@ -300,10 +301,46 @@ func (l *Ledger) earnedInParts(id LeaseID) []EarningsHold {
 	}
 	le := l.leases.get(int(id))
 	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted}}
+	fined := max(0, l.finedOf(id)-l.withdrawnRemedies(le.Customer))
 	for _, p := range le.partsOf(l.earningsOf(id)) {
-		earned = append(earned, EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods})
+		kept := EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods}
+		taken := kept.cut(p.upTo(fined).charged)
+		taken.Fined = true
+		fined -= min(fined, p.paid)
+		earned = append(earned, taken, kept)
 	}
 	return earned
+}
+
+// finedOf returns how much of a lease's earnings the final fine of its report has taken.
+func (l *Ledger) finedOf(id LeaseID) NJ {
+	f, _ := l.ReportOf(id)
+	if f.State != FineFinal || !l.follows(RevisionClaims) {
+		return 0
+	}
+	return min(f.Plan.Taken(), l.earningsOf(id))
+}
+
+// withdrawnRemedies returns the remedies of a customer's reports that have left its balance, so that no hold can keep them.
+func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
+	var paid int64
+	for _, fine := range l.reportsOf[id] {
+		if f := l.fines.get(int(fine)); f.State == FineFinal {
+			paid = addSat(paid, int64(f.Plan.Remedy))
+		}
+	}
+	return NJ(max(0, paid-l.balance(l.customers.get(int(id)).account(JOULE))))
+}
+
+// holdRemedy follows a report's final fine. The holds on the lease's earnings pass to the customer, as the money does.
+func (l *Ledger) holdRemedy(id LeaseID) {
+	le := l.leases.get(int(id))
+	for _, part := range le.partsOf(l.finedOf(id)) {
+		for _, h := range l.takeFromHolds(le, l.heldPartOf(id, le, part)) {
+			h.Fined = true
+			l.earningsHolds.add(h)
+		}
+	}
 }
 
 // correctedCharge returns the part of a lease's charge whose earnings corrections have taken back.
@@ -358,7 +395,7 @@ func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
 func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken leasePart) leasePart {
 	var latest, other NUSD
 	for _, h := range l.holdsFrom(l.now, le.Customer) {
-		if h.Supplier != l.supplierOf(le.supplier) {
+		if !h.binds(l.supplierOf(le.supplier)) {
 			continue
 		}
 		if h.Reason == HoldCardPayment || h.Reason == HoldChargeback {
@@ -377,7 +414,7 @@ func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken leasePart) leasePart
 	return taken
 }
 
-// chargedAfter returns the converted charges, less corrections, of the same parties' leases that opened after a lease had closed.
+// chargedAfter returns the converted charges, less corrections and fines, of the same parties' leases that opened after a lease had closed.
 func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
 	var closed Time // of a forgotten lease, only the number tells
 	if !l.Forgotten(id) {
@@ -389,7 +426,8 @@ func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
 	for i, next := range l.leases.all() {
 		sameParties := next.Customer == le.Customer && next.supplier == le.supplier
 		if sameParties && LeaseID(i) > id && next.Opened >= closed {
-			sum = plus(sum, next.Charged-next.Unconverted-l.correctedCharge(LeaseID(i)))
+			fined := next.sumOf(l.finedOf(LeaseID(i))).charged
+			sum = plus(sum, max(0, next.Charged-next.Unconverted-l.correctedCharge(LeaseID(i))-fined))
 		}
 	}
 	return sum
@@ -407,7 +445,7 @@ func (l *Ledger) reduceHolds(id LeaseID, le *LeaseRow, taken NJ) {
 	supplier := l.hosts.get(int(le.Host)).supplier
 	var holds earningsHolds
 	for _, h := range slices.Backward(l.holdsFrom(l.now, le.Customer)) {
-		if h.Supplier == supplier && taken > 0 && h.Amount > 0 {
+		if h.binds(supplier) && taken > 0 && h.Amount > 0 {
 			left := max(0, h.Amount-taken)
 			taken -= h.Amount - left
 			h.Charged = h.Unconverted + scale(h.Charged-h.Unconverted, left, h.Amount)
@@ -420,21 +458,21 @@ func (l *Ledger) reduceHolds(id LeaseID, le *LeaseRow, taken NJ) {
 }
 
 // takeFromHolds is reduceHolds at the exchange rate of a lease's part. A hold mixes leases, so its own rate may differ.
-// The holds that remain share the JOULE and USD that remain.
-func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) {
+// The holds that remain share the JOULE and USD that remain. It returns what is no longer held.
+func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) (ended earningsHolds) {
 	if taken.charged == 0 {
-		return
+		return nil
 	}
 	supplier, charged := l.supplierOf(le.supplier), taken.charged
 	holds := l.holdsFrom(l.now, le.Customer)
 	var ofItsPeriod NUSD
 	for _, h := range holds {
-		if h.Supplier == supplier && h.Periods.first == taken.periods.first {
+		if h.binds(supplier) && h.Periods.first == taken.periods.first {
 			ofItsPeriod += h.Charged - h.Unconverted
 		}
 	}
 	mayHaveLease := func(h EarningsHold) bool {
-		return h.Supplier == supplier && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
+		return h.binds(supplier) && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
 	}
 	left := EarningsHold{Amount: -taken.paid, Dollars: -le.claimFor(taken).Dollars}
 	for i, h := range slices.Backward(holds) {
@@ -442,6 +480,8 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) {
 			continue
 		}
 		released := min(charged, h.Charged-h.Unconverted)
+		ended.add(EarningsHold{Customer: h.Customer, Supplier: supplier, Reason: h.Reason, Until: h.Until,
+			Charged: released, Amount: scaleUp(taken.paid, released, taken.charged)})
 		charged -= released
 		holds[i].Charged -= released
 		left.Charged += holds[i].Charged - h.Unconverted
@@ -461,6 +501,7 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) {
 		kept.add(h)
 	}
 	l.earningsHolds.replace(le.Customer, kept)
+	return ended
 }
 
 // releaseEarnings ends the holds that a command's reference names, if it does: see EarningsRefPrefix.

@@ -507,6 +507,7 @@ func (l *Ledger) fineDue(id FineID) {
 	if f.State == FineFinal && f.IsReport() {
 		l.lowerRank(f)
 		l.noteConviction(f)
+		l.holdRemedy(f.Case.Lease)
 	}
 	if f.State != FineFinal {
 		return

@@ -157,6 +157,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "dollars", &h.Dollars)
 			if version >= snapshotClaims {
 				h.Periods.Fields(f)
+				f.Bool("fined", &h.Fined)
 			}
 		}
 	}

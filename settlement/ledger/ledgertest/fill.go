@@ -130,7 +130,7 @@ func (f *filler) fill(v reflect.Value) {
 func addedLater(row reflect.Type, field reflect.StructField) bool {
 	switch row.Name() + "." + field.Name {
 	case "Withdrawal.Periods", "Fine.FromClaim", "LeaseRow.Unclaimed", "LeaseRow.Periods", "LeaseRow.Parts",
-		"EarningsHold.Periods", "SupplierState.Recent", "State.ClaimBooks":
+		"EarningsHold.Periods", "EarningsHold.Fined", "SupplierState.Recent", "State.ClaimBooks":
 		return true
 	}
 	isOfHold := row == reflect.TypeFor[ledger.EarningsHold]() && (field.Name == "Unconverted" || field.Name == "Dollars")
