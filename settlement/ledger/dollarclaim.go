@@ -147,7 +147,8 @@ func (l *Ledger) mayBeLentMoney(id CustomerID, late bool) bool {
 
 // trimClaim follows a payout from an account. A supplier's payout in JOULE takes what its balance has beyond the
 // claim first. Its stake doesn't count, or it could withdraw its earnings and still sell them.
-func (l *Ledger) trimClaim(payer AccountID, paid int64) {
+// request is nil for a payout that was only recorded.
+func (l *Ledger) trimClaim(payer AccountID, paid int64, request *Withdrawal) {
 	a := l.accounts.get(int(payer))
 	if a.kind != accountSupplier || a.currency != JOULE {
 		return
@@ -159,11 +160,24 @@ func (l *Ledger) trimClaim(payer AccountID, paid int64) {
 	}
 	left := NJ(l.balance(payer) + l.requestedOf(payer))
 	if b != nil {
-		b.apply(l.joulePayout(b, NJ(paid), left))
+		change := l.joulePayout(b, NJ(paid), left)
+		if request != nil {
+			change.periods = request.Periods
+		}
+		b.apply(change)
 		l.saveBook(b)
 	} else {
 		l.setClaim(id, claim.part(max(left, claim.Amount-NJ(paid))))
 	}
+}
+
+// bookOfBalance is bookOf for a supplier's JOULE account. It returns nil for any other account.
+func (l *Ledger) bookOfBalance(id AccountID) *claimBook {
+	a := l.accounts.get(int(id))
+	if a.kind != accountSupplier || a.currency != JOULE {
+		return nil
+	}
+	return l.bookOf(SupplierID(a.party))
 }
 
 // ownedBy returns a supplier's JOULE in its balance and stake, in open withdrawals, and in fines that aren't final.

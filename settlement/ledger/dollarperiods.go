@@ -73,7 +73,7 @@ type claimChange struct {
 	payout  DollarClaim
 }
 
-// claimBook has a supplier's periods, with the events that are final. Open sales and fines in escrow
+// claimBook has a supplier's periods, with the events that are final. Open payouts and fines in escrow
 // are added for each fold, so nothing has to be undone if they are cancelled.
 type claimBook struct {
 	supplier SupplierID
@@ -84,6 +84,8 @@ type claimBook struct {
 	// fromStake is what the stake has paid of final fines. If a void or a cancelled sale lets the claim bear
 	// those fines, that much of the balance replaces the stake, and a payout doesn't take it first.
 	fromStake NJ
+
+	requests []claimChange // the open withdrawals in JOULE; never stored, see openRequests
 }
 
 func (b claimBook) rowID() uint32 { return uint32(b.supplier) }
@@ -126,6 +128,7 @@ func (l *Ledger) bookOf(id SupplierID) *claimBook {
 	default:
 		b.periods = append(b.periods, claimPeriod{periodEarnings: recent})
 	}
+	b.requests = l.openRequests(b)
 	return b
 }
 

@@ -27,8 +27,30 @@ func (l *Ledger) openSales(id SupplierID) (changes []claimChange) {
 	return changes
 }
 
-// withPending returns a copy of a book that has the open sales, the fines in escrow, and some more changes.
+// openRequests returns what open withdrawals in JOULE would take from the claim, each in the period of its request.
+// The earliest get the supplier's other JOULE. The book must agree with the supplier's balance.
+func (l *Ledger) openRequests(b *claimBook) (changes []claimChange) {
+	account := l.suppliers.get(int(b.supplier)).joule
+	open := l.openWithdrawalsOf(account)
+	if len(open) == 0 {
+		return nil
+	}
+	claimed := l.joulePayout(b, NJ(l.requestedOf(account)), NJ(l.balance(account))).payout.Amount
+	for _, w := range slices.Backward(open) {
+		part := min(claimed, NJ(w.Amount))
+		claimed -= part
+		changes = append(changes, claimChange{periods: w.Periods, payout: DollarClaim{Amount: part}})
+	}
+	return changes
+}
+
+// withPending returns a copy of a book that has the open payouts, the fines in escrow, and some more changes.
 func (l *Ledger) withPending(b *claimBook, more ...claimChange) *claimBook {
+	return l.withSalesAndFines(b, slices.Concat(b.requests, more)...)
+}
+
+// withSalesAndFines is withPending without the open withdrawals in JOULE.
+func (l *Ledger) withSalesAndFines(b *claimBook, more ...claimChange) *claimBook {
 	changes := l.openSales(b.supplier)
 	for _, f := range l.finesInEscrow(b.supplier) {
 		changes = append(changes, f.FromClaim.change(f.Plan.Taken()))
@@ -44,7 +66,8 @@ func (l *Ledger) dueBack(b *claimBook, more ...claimChange) NJ {
 	return b.sold - l.withPending(b, more...).fold().sold
 }
 
-// claimOf returns the claim for which the treasury must keep USD. Fines in escrow may still be voided, so it leaves them out.
+// claimOf returns the claim for which the treasury must keep USD. It leaves out fines in escrow and open withdrawals
+// in JOULE, which may still be undone.
 func (l *Ledger) claimOf(b *claimBook) DollarClaim {
 	claim := b.with(l.openSales(b.supplier)).fold().claim()
 	return claim.minus(DollarClaim{Amount: max(0, l.dueBack(b))})
@@ -52,6 +75,7 @@ func (l *Ledger) claimOf(b *claimBook) DollarClaim {
 
 // saveBook stores a book and its claim. It must follow the event's transfers, and precede any new earnings.
 func (l *Ledger) saveBook(b *claimBook) {
+	b.requests = l.openRequests(b)
 	if len(b.periods) > claimPeriodsMax {
 		b.dropPeriod(l.withPending(b))
 	}
@@ -66,7 +90,9 @@ func (l *Ledger) saveBook(b *claimBook) {
 		balance := NJ(l.balance(s.joule)+l.requestedOf(s.joule)) + l.finedEarnings(b.supplier)
 		b.fromStake = min(b.fromStake, max(0, f.covered+b.otherJoule(f, balance)))
 	}
-	l.claimBooks.put(*b)
+	stored := *b
+	stored.requests = nil
+	l.claimBooks.put(stored)
 
 	s.recent.earned = DollarClaim{}
 	p := current.latest()
@@ -121,7 +147,7 @@ func (l *Ledger) returnSold(b *claimBook, from AccountID, amount NJ, reference s
 	l.moveSome(Transfer{Reason: ReasonSell, Ref: reference}, balance, from, -amount)
 }
 
-// anyAmount is the limit of settleBook after a void or a cancelled sale.
+// anyAmount is the limit of settleBook after a void or a cancelled payout.
 const anyAmount NJ = math.MaxInt64
 
 // settleBook moves the JOULE that is due, and saves the book. Sales return at most limit. b may be nil.
@@ -129,6 +155,7 @@ func (l *Ledger) settleBook(b *claimBook, limit NJ) {
 	if b == nil {
 		return
 	}
+	b.requests = l.openRequests(b)
 	l.reprice(b, l.planRepricing(b.supplier, min(limit, l.dueBack(b))))
 	l.saveBook(b)
 	l.treasuryGained()
@@ -201,7 +228,7 @@ func (l *Ledger) joulePayout(b *claimBook, paid, left NJ) claimChange {
 	for _, f := range l.finesInEscrow(b.supplier) {
 		fromStake = NJ(addSat(int64(fromStake), int64(f.Plan.FromStake+f.Plan.FromUnbonding)))
 	}
-	ifFinal := claimedIn(l.withPending(b).fold(), left, fromStake)
+	ifFinal := claimedIn(l.withSalesAndFines(b).fold(), left, fromStake)
 	ifUndone := claimedIn(b.with(nil).fold(), left+l.finedEarnings(b.supplier), b.fromStake)
 	claimed := max(ifFinal, ifUndone)
 	return claimChange{periods: onlyPeriod(b.latest().number), payout: DollarClaim{Amount: max(0, claimed)}}
@@ -222,8 +249,7 @@ func (l *Ledger) finedEarnings(id SupplierID) (sum NJ) {
 // ifHoldsAreTaken folds a book as if the held earnings were taken back, and the open withdrawals paid.
 // That limits payouts. It never sets their price, so a hold leaves no trace once it has ended.
 func (l *Ledger) ifHoldsAreTaken(b *claimBook, holds []EarningsHold) *claimFold {
-	account := l.suppliers.get(int(b.supplier)).joule
-	changes := []claimChange{l.joulePayout(b, NJ(l.requestedOf(account)), NJ(l.balance(account)))}
+	var changes []claimChange
 	for _, h := range holds {
 		if h.Periods.end == 0 {
 			h.Periods = onlyPeriod(b.latest().number)

@@ -68,6 +68,11 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		"the same over two periods":           {two, "G500 J400 L500 J100 S10", "J400 L500 J100 S10 G500", 13700},
 		"a sale that it makes cheaper":        {"L1000 ", "G400 J400 L125 S10", "J400 L125 S10 G400", 8800},
 		"a payout beside a stake in escrow":   {"L1000 S1 L125 j80 X500 R2 ", "f400 S1 X400 f200 Y80 X500 F2", "F2 f400 X400 f200 S1 Y80", 1275},
+		"a payout that is paid late":          {"L1000 ", "j400 L125 Y400", "J400 L125", 5800},
+		"a sale before it is paid":            {"L1000 ", "j400 L125 S50 Y400", "J400 L125 S50", 800},
+		"a sale before it is cancelled":       {"L1000 ", "j400 L125 S50 N400", "L125 S50", 4800},
+		"payouts that are paid in reverse":    {"L1000 ", "j400 L125 j2005 L500 Y2005 Y400", "J400 L125 J2005 L500", 7800},
+		"a fine before it is paid":            {high, "j1470 e490 L1000 Y1470", "J1470 e490 L1000", 4900},
 		"a recorded payout":                   {two, "P400 C2", "C2 P400", 900},
 		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
 	} {
@@ -108,6 +113,7 @@ func TestM20_AnOpenWithdrawalShieldsNothingFromAFine(t *testing.T) {
 		"j1470 e490 N1470":                        "e490",
 		"j1470 f490 X1000 X1000 X1000 N1470":      "e490",
 		"s147 e490 N147 V490":                     "",
+		"j1470 e490 L1000 Y1470":                  "J1470 e490 L1000",
 		"s147 e490 Y147 L125":                     "S147 L125",
 		"j1470 f490 X1000 X1000 X1000 Y1470 L125": "J1470 L125",
 	} {

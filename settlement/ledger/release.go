@@ -110,7 +110,7 @@ func (l *Ledger) finedDollars(f *Fine) NUSD {
 		return 0
 	}
 	if b := l.bookOf(f.Plan.Supplier); b != nil { // its fines in escrow count together, since each can hide what another takes
-		return claim.minus(l.withPending(b).fold().claim()).Dollars
+		return claim.minus(l.withSalesAndFines(b).fold().claim()).Dollars
 	}
 	return claim.Dollars - claim.less(f.Plan.Taken(), l.reportedLease(f)).Dollars
 }

@@ -33,7 +33,7 @@ type Withdrawal struct {
 	Ended     Time   // 0 while requested
 	Text      string // the outside reference, or why it failed
 
-	Periods periodSpan // of a sale. Not in Fields: snapshots have it from RevisionClaims on
+	Periods periodSpan // of a supplier's request. Not in Fields: snapshots have it from RevisionClaims on
 }
 
 func (w *Withdrawal) Fields(f *Fields) {

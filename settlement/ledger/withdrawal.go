@@ -203,7 +203,7 @@ func (l *Ledger) withdraw(c *Withdraw) Result {
 		return res
 	}
 	l.transfer(&Transfer{Debit: from, Credit: external(c.Currency), Amount: c.Amount, Reason: ReasonWithdraw, Ref: c.Ref})
-	l.trimClaim(from, c.Amount)
+	l.trimClaim(from, c.Amount, nil)
 	return Result{}
 }
 
@@ -262,6 +262,10 @@ func (l *Ledger) openWithdrawal(from AccountID, c *RequestWithdrawal) Result {
 	l.listWithdrawal(row)
 	l.note(&WithdrawalRequested{ID: id, Account: from, Currency: c.Currency, Amount: c.Amount, To: c.To})
 	l.transfer(&Transfer{Debit: from, Credit: to, Amount: c.Amount, Reason: ReasonWithdrawRequest, Ref: ref("withdrawal", id)})
+	if b := l.bookOfBalance(from); b != nil {
+		row.Periods = onlyPeriod(b.latest().number)
+		l.saveBook(b)
+	}
 	return Result{ID: uint64(id)}
 }
 
@@ -312,7 +316,9 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	l.transfer(&t)
 	l.endSale(w)
 	if state == WithdrawalConfirmed {
-		l.trimClaim(w.Account, w.Amount)
+		l.trimClaim(w.Account, w.Amount, w)
+	} else {
+		l.settleBook(l.bookOfBalance(w.Account), anyAmount)
 	}
 	return Result{ID: uint64(id)}
 }
