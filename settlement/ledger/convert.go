@@ -206,11 +206,18 @@ func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	if !l.follows(RevisionClaims) {
 		return
 	}
+	part := func(paid NJ, charged NUSD) leasePart {
+		p := leasePart{paid: paid, charged: charged, periods: earned.Periods}
+		if !l.addsClaim(le, c) {
+			p.unclaimed = DollarClaim{Amount: paid, Dollars: charged}
+		}
+		return p
+	}
 	if unheld.Charged < earned.Charged {
-		le.Parts.list[0].add(leasePart{earned.Amount - unheld.Amount, earned.Charged - unheld.Charged, earned.Periods})
+		le.Parts.list[0].add(part(earned.Amount-unheld.Amount, earned.Charged-unheld.Charged))
 	}
 	if unheld.Charged > 0 {
-		le.Parts.list[cardPartsMax].add(leasePart{unheld.Amount, unheld.Charged, earned.Periods})
+		le.Parts.list[cardPartsMax].add(part(unheld.Amount, unheld.Charged))
 	}
 }
 

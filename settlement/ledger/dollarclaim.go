@@ -60,11 +60,12 @@ func (le *LeaseRow) lessFee(charged NUSD) NUSD {
 
 // claimFor returns what a part of a lease has added to its supplier's claim.
 func (le *LeaseRow) claimFor(p leasePart) DollarClaim {
-	if le.PayIn != USD || le.Unclaimed.Amount >= le.Paid {
+	if le.PayIn != USD || le.Unclaimed >= le.Paid || p.unclaimed.Amount >= p.paid {
 		return DollarClaim{}
 	}
-	unclaimed := DollarClaim{Amount: scale(le.Unclaimed.Amount, p.paid, le.Paid), Dollars: scale(le.Unclaimed.Dollars, p.charged, max(1, le.whole().charged))}
-	return DollarClaim{Amount: p.paid, Dollars: le.lessFee(p.charged)}.minus(unclaimed)
+	claimed := DollarClaim{Amount: p.paid, Dollars: p.charged}.minus(p.unclaimed)
+	claimed.Dollars = le.lessFee(claimed.Dollars)
+	return claimed
 }
 
 // SetDollarPayouts says whether earnings give their supplier a claim from now on. Existing claims stay.
@@ -117,10 +118,9 @@ func (l *Ledger) setClaim(id SupplierID, claim DollarClaim) {
 func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
 	fee := feeOf(NJ(c.before+c.dollars), le.FeePPM) - feeOf(NJ(c.before), le.FeePPM) // as in pay, so that it doesn't drift
 	dollars := c.dollars - NUSD(fee)
-	if !l.dollarPayouts || l.mayBeLentMoney(le.Customer, c.late) {
+	if !l.addsClaim(le, c) {
 		if l.follows(RevisionClaims) {
-			le.Unclaimed.Amount += c.paid
-			le.Unclaimed.Dollars += dollars
+			le.Unclaimed += c.paid
 		}
 		return 0
 	}
@@ -135,6 +135,10 @@ func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
 	}
 	l.claimedDollars += dollars
 	return dollars
+}
+
+func (l *Ledger) addsClaim(le *LeaseRow, c conversion) bool {
+	return l.dollarPayouts && !l.mayBeLentMoney(le.Customer, c.late)
 }
 
 // mayBeLentMoney reports whether a customer's charge may have spent credit. For a late conversion, its balance no longer shows that.

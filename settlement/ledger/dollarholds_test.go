@@ -257,3 +257,26 @@ func TestM18_AFinalFinePassesItsHoldToTheRemedy(t *testing.T) {
 		}
 	}
 }
+
+// One lease spends a transfer and then a card payment. Payouts in USD are on for only one of them.
+func TestM20_ACorrectionTakesTheClaimOfItsOwnPayment(t *testing.T) {
+	for claimed, cents := range []int64{4900, 0} {
+		s := newTrader(t)
+		s.deposit("transfer", 50, 0)
+		s.deposit("card", 50, 30)
+		lease := s.open("a")
+		const ms = 50 * 60_000
+		for i := range 2 {
+			s.now += ms
+			s.must(&ledger.SetRate{NUSDPerJoule: highRate})
+			s.must(&ledger.SetDollarPayouts{On: i == claimed})
+			s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: uint64(i+1) * ms}, i == 1)}})
+		}
+		s.must(reversal("dispute", 50))
+		for range 2 {
+			s.l = throughSnapshot(t, s.l)
+			s.must(s.correction(lease, 245*joule))
+			s.wantCents(cents)
+		}
+	}
+}

@@ -50,8 +50,8 @@ type LeaseRow struct {
 	ClaimedStandby Totals // as the host last said, standby
 	Standby        Totals // ClaimedStandby within its bounds
 
-	Unclaimed DollarClaim // the earnings that added nothing to the supplier's claim, from RevisionClaims on
-	Periods   periodSpan  // in which the other earnings were added
+	Unclaimed NJ         // the earnings that added nothing to the supplier's claim, from RevisionClaims on
+	Periods   periodSpan // in which the other earnings were added
 	Parts     leaseParts
 }
 

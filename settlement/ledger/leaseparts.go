@@ -5,20 +5,24 @@ type leasePart struct {
 	paid    NJ
 	charged NUSD
 	periods periodSpan
+
+	unclaimed DollarClaim // the JOULE that added nothing to the supplier's claim, and the charge for it
 }
 
 func (p *leasePart) add(more leasePart) {
 	p.paid += more.paid
 	p.charged += more.charged
+	p.unclaimed = p.unclaimed.plus(more.unclaimed)
 	p.periods.include(more.periods)
 }
 
-func (p leasePart) isNegative() bool { return p.paid < 0 || p.charged < 0 }
+func (p leasePart) isNegative() bool { return p.paid < 0 || p.charged < 0 || !areValid(p.unclaimed) }
 
 // upTo returns at most so much of a part's JOULE. It rounds the charge up.
 func (p leasePart) upTo(amount NJ) leasePart {
 	if amount < p.paid {
 		p.charged = scaleUp(p.charged, amount, p.paid)
+		p.unclaimed = p.unclaimed.times(int64(amount), int64(p.paid))
 		p.paid = amount
 	}
 	return p
@@ -41,6 +45,7 @@ func (ps *leaseParts) Fields(f *Fields) {
 		Num(f, "part_paid", &ps.list[i].paid)
 		Num(f, "part_charged", &ps.list[i].charged)
 		ps.list[i].periods.Fields(f)
+		ps.list[i].unclaimed.Fields(f)
 	}
 	Num(f, "part_until", &ps.until)
 }
@@ -65,6 +70,7 @@ func (ps *leaseParts) take(amount NJ) (taken []leasePart, lacking NJ) {
 		part := p.upTo(amount)
 		ps.list[i].paid -= part.paid
 		ps.list[i].charged -= part.charged
+		ps.list[i].unclaimed = p.unclaimed.minus(part.unclaimed)
 		amount -= part.paid
 		taken = append(taken, part)
 	}

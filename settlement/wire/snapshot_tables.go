@@ -123,7 +123,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			s.Fields(f)
 			f.Raw("input", s.Input[:])
 			if version >= snapshotClaims {
-				s.Row.Unclaimed.Fields(f)
+				ledger.Num(f, "unclaimed", &s.Row.Unclaimed)
 				s.Row.Periods.Fields(f)
 				s.Row.Parts.Fields(f)
 			}
