@@ -280,3 +280,9 @@ func TestM20_ACorrectionTakesTheClaimOfItsOwnPayment(t *testing.T) {
 		}
 	}
 }
+
+func TestM20_AFineLeavesTheClaimThatACorrectionTook(t *testing.T) {
+	for script, dollars := range map[string]int64{"C1 G490 R1 E1": 97, "G490 C1 R1 E1": 97, "C1 G490 J200 R1 E1": 77, "C1 G490 R1 E1 J200": 77} {
+		trade(t, parseTrade("L1000 L1000 L1000 "+script)).wantInTheEnd(dollars*usd, 0)
+	}
+}

@@ -65,6 +65,7 @@ type fineValue struct {
 	earnings DollarClaim // of a reported lease
 	penalty  DollarClaim
 	periods  periodSpan
+	granted  NJ // earnings that one correction took and another gave back, so that they have no claim
 }
 
 // Fields implements Lister.
@@ -72,21 +73,26 @@ func (v *fineValue) Fields(f *Fields) {
 	v.earnings.Fields(f)
 	v.penalty.Fields(f)
 	v.periods.Fields(f)
+	Num(f, "granted", &v.granted)
 }
 
 func (l *Ledger) valueFine(b *claimBook, p *FinePlan, issued Time) fineValue {
 	v := fineValue{periods: l.periodsOf(b, p.Lease)}
 	if p.Reason == FineWrongResults {
-		v.earnings.Amount = min(p.Amount, l.earningsOf(p.Lease))
+		le, earned := l.leases.get(int(p.Lease)), min(p.Amount, l.earningsOf(p.Lease))
+		other := b.otherJoule(l.withPending(b).fold(), NJ(l.balance(le.supplier)))
+		v.granted = max(0, min(earned-le.uncorrected(earned), other))
+		v.earnings.Amount = earned - v.granted
 		v.earnings.Dollars = l.penaltyDollars(v.earnings.Amount, p.Lease, issued)
 	}
-	v.penalty.Amount = p.Amount - v.earnings.Amount
+	v.penalty.Amount = p.Amount - v.earnings.Amount - v.granted
 	v.penalty.Dollars = l.penaltyDollars(v.penalty.Amount, 0, issued)
 	return v
 }
 
 // change returns the change for a fine that has found so much JOULE.
 func (v fineValue) change(taken NJ) claimChange {
+	taken -= v.granted
 	d := newDeductions(v.earnings.part(taken), v.penalty.part(taken-v.earnings.Amount))
 	d.uncollected = v.earnings.plus(v.penalty).minus(d.takenBack).minus(d.penalties)
 	return claimChange{periods: v.periods, deductions: d}
