@@ -72,7 +72,10 @@ func (b *books) expectSome(x expected) {
 }
 
 // saleEnded announces the transfers that complete or undo the sale of a withdrawal, if it has one.
-func (b *books) saleEnded(f *ledger.WithdrawalEnded) {
+func (b *books) saleEnded(f *ledger.WithdrawalEnded, payer string) {
+	if !f.Confirmed {
+		b.dollars.mayReturn[payer] = math.MaxInt64 // sales get the prices that they would have had without this payout
+	}
 	sale := b.dollars.sales[f.ID]
 	if sale == nil {
 		return
@@ -84,7 +87,6 @@ func (b *books) saleEnded(f *ledger.WithdrawalEnded) {
 		b.expectSome(expected{reason: ledger.ReasonSell, from: "withdrawing", to: "treasury", currency: ledger.JOULE, amount: int64(sale.Amount), ref: ref})
 		return
 	}
-	b.dollars.mayReturn[account] = math.MaxInt64 // the other sales get the prices that they would have had without this sale
 	b.dollars.earned[sale.Supplier] += int64(sale.Dollars)
 	b.expectSome(expected{reason: ledger.ReasonSellReturn, from: account, to: "treasury", currency: ledger.USD, amount: int64(sale.Dollars), ref: ref})
 	b.expectSome(expected{reason: ledger.ReasonSellReturn, from: "withdrawing", to: account, currency: ledger.JOULE, amount: int64(sale.Amount), ref: ref})
@@ -119,12 +121,12 @@ func (b *books) reprice(t *ledger.Transfer, from, to string) bool {
 }
 
 // checkRepricing checks after a block that each repricing has a correction or fine, which took all that sales returned.
-// After a void or a failed sale, only what the sales have taken limits that.
+// After a void or a failed payout, only what the sales have taken limits that.
 func (a *auditor) checkRepricing(block uint64) {
 	d := &a.books.dollars
 	for _, account := range slices.Sorted(maps.Keys(d.returned)) {
 		if taken, ok := d.mayReturn[account]; !ok || d.returned[account] > taken {
-			a.r.find(CheckWithdrawals, block, 0, "the repriced sales of %q return %d nJ, but corrections and fines take %d", account, d.returned[account], taken)
+			a.r.find(CheckWithdrawals, block, 0, "the repriced sales of %q return %d nJ, but corrections and fines move %d", account, d.returned[account], taken)
 		}
 	}
 	clear(d.returned)

@@ -100,7 +100,7 @@ func (w *world) repricings(reason ledger.Reason) (transfers []*ledger.Transfer) 
 
 func TestM20_TheAuditChecksRepricedSales(t *testing.T) {
 	for want, forge := range map[string]func(*world){
-		"but corrections and fines take": func(w *world) { w.repricings(ledger.ReasonSellReturn)[0].Amount += usd },
+		"but corrections and fines move": func(w *world) { w.repricings(ledger.ReasonSellReturn)[0].Amount += usd },
 		"a transfer for reason 27":       func(w *world) { w.repricings(ledger.ReasonSellReturn)[0].Amount += usd / 10 },
 		"a transfer for reason 26":       func(w *world) { w.repricings(ledger.ReasonSell)[0].Lease = 1 },
 	} {
@@ -199,6 +199,21 @@ func TestM20_AFineThatIsCollectedLaterPassesTheAudit(t *testing.T) {
 	approval := &ledger.ApproveFine{Fine: w.l.FineCount(), Operator: "bob"}
 	w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "bob", approval)).must(10)
 	w.agree(&ledger.FailWithdrawal{Withdrawal: sale, Why: "closed"})
+	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
+}
+
+func TestM20_AFailedPayoutThatRepricesASalePassesTheAudit(t *testing.T) {
+	w := fullScript()
+	id, earn := w.newSeller()
+	earn()
+	payout := w.requestForNewSeller(ledger.JOULE, int64(w.l.DollarClaim(id).Amount))
+	rate, _ := w.l.Rate()
+	w.agree(&ledger.SetRate{NUSDPerJoule: rate.NUSDPerJoule * 95 / 100})
+	earn()
+	w.requestForNewSeller(ledger.USD, 200_000)
+	w.agree(&ledger.FailWithdrawal{Withdrawal: payout, Why: "closed"})
 	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
 		t.Errorf("got findings %v", r.Findings)
 	}

@@ -94,7 +94,7 @@ func (b *books) followFact(e *ledger.Entry) bool {
 			x.reason, x.to, x.ref = ledger.ReasonWithdraw, "external", f.Text
 		}
 		b.expect(x)
-		b.saleEnded(f)
+		b.saleEnded(f, b.nameOf(w.Account))
 	case *ledger.CorrectionMade:
 		b.correction(e, f)
 	default:
