@@ -228,8 +228,11 @@ func drawStories(t *rapid.T, rates []ledger.NUSD) (stories []claimStory) {
 }
 
 // drawOrder interleaves the stories and the earnings. A payout, or a fine without a lease, takes from what was earned
-// before it, so it stays between the same two earnings. With passEarnings, all other stories may come at any time.
+// before it, so it stays between the same two earnings. With passEarnings, all other stories may come at any time,
+// and so may the payment of a request.
 func drawOrder(t *rapid.T, rates []ledger.NUSD, stories []claimStory, passEarnings bool) (events []claimEvent) {
+	// The manual lists the limit: granted JOULE goes to the payout that is paid first.
+	paysLate := passEarnings && !slices.ContainsFunc(stories, func(s claimStory) bool { return s.steps == "G" })
 	stages := make([][][]func(), len(rates))
 	for _, story := range stories {
 		moves := passEarnings && !strings.ContainsAny(story.steps, "JSYPQf")
@@ -239,7 +242,7 @@ func drawOrder(t *rapid.T, rates []ledger.NUSD, stories []claimStory, passEarnin
 		}
 		steps := make([][]func(), len(rates))
 		for _, kind := range story.steps {
-			if moves {
+			if moves || paysLate && kind == 'Y' {
 				stage = rapid.IntRange(stage, len(rates)-1).Draw(t, "stage")
 			}
 			e := story.claimEvent
