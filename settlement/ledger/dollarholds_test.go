@@ -286,3 +286,21 @@ func TestM20_AFineLeavesTheClaimThatACorrectionTook(t *testing.T) {
 		trade(t, parseTrade("L1000 L1000 L1000 "+script)).wantInTheEnd(dollars*usd, 0)
 	}
 }
+
+// The fine takes what a transfer has paid. During its escrow, the lease goes on with a card.
+func TestM18_AFineReleasesNoLaterEarningsOfItsLease(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L1000")
+	s.deposit("transfer", 50, 0)
+	s.deposit("card", 50, 30)
+	lease := s.open("a")
+	const ms = 50 * 60_000
+	s.now += ms
+	s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: ms}, false)}})
+	s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: lease, Customer: "acme", Why: "w"}).ID)
+	s.play(claimEvent{kind: 'E'})
+	s.now += ms
+	s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: 2 * ms}, true)}})
+	s.wait(8)
+	s.wantCents(4800)
+}

@@ -62,10 +62,11 @@ func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 // fineValue is what a fine's whole amount is worth to a claim. A fine takes claimed JOULE first, or a supplier could
 // pay it with JOULE that it has bought cheaply.
 type fineValue struct {
-	earnings DollarClaim // of a reported lease
-	penalty  DollarClaim
-	periods  periodSpan
-	granted  NJ // earnings that one correction took and another gave back, so that they have no claim
+	earnings  DollarClaim // of a reported lease
+	penalty   DollarClaim
+	periods   periodSpan
+	granted   NJ // earnings that one correction took and another gave back, so that they have no claim
+	leasePaid NJ // what a reported lease had earned when the fine was issued
 }
 
 // Fields implements Lister.
@@ -74,6 +75,7 @@ func (v *fineValue) Fields(f *Fields) {
 	v.penalty.Fields(f)
 	v.periods.Fields(f)
 	Num(f, "granted", &v.granted)
+	Num(f, "lease_paid", &v.leasePaid)
 }
 
 func (l *Ledger) valueFine(b *claimBook, p *FinePlan, issued Time) fineValue {

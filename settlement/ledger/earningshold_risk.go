@@ -312,10 +312,11 @@ func (l *Ledger) earnedInParts(id LeaseID) []EarningsHold {
 	return earned
 }
 
-// finedOf returns how much of a lease's earnings the final fine of its report has taken.
+// finedOf returns how much of a lease's earnings the final fine of its report has taken. It returns 0 for a fine from
+// before RevisionClaims, and if the lease has earned more since, because holds can't tell those earnings apart.
 func (l *Ledger) finedOf(id LeaseID) NJ {
 	f, _ := l.ReportOf(id)
-	if f.State != FineFinal || !l.follows(RevisionClaims) {
+	if f.State != FineFinal || f.FromClaim.leasePaid != l.leases.get(int(id)).Paid {
 		return 0
 	}
 	return min(f.Plan.Taken(), l.earningsOf(id))

@@ -369,6 +369,9 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 		l.reprice(book, l.planFineRepricing(&plan, l.now)) // planSources has counted on the same
 		f.FromClaim = l.valueFine(book, &plan, l.now)
 	}
+	if le := l.reportedLease(f); le != nil && l.follows(RevisionClaims) {
+		f.FromClaim.leasePaid = le.Paid
+	}
 	f.State, f.Plan, f.Issued, f.Ends, f.Approved = FineInEscrow, plan, l.now, plan.FinalAt, approved
 	l.linkFine(f)
 	l.due.push(dueItem{at: f.Ends, kind: dueFine, id: uint32(id)})
