@@ -7,7 +7,7 @@ import (
 )
 
 // LeaseRow is a lease's terms and running values: what every usage record
-// touches, and little else. It is about five cache lines, without a pointer. Exported
+// touches, and little else. It is eight cache lines, without a pointer. Exported
 // for snapshots; read a lease through Ledger.Lease.
 type LeaseRow struct {
 	Host      HostID
@@ -53,6 +53,7 @@ type LeaseRow struct {
 	Unclaimed NJ         // the earnings that added nothing to the supplier's claim, from RevisionClaims on
 	Periods   periodSpan // in which the other earnings were added
 	Parts     leaseParts
+	_         [8]byte // fills the last cache line
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading
