@@ -138,6 +138,10 @@ func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) 
 	f.last = pool
 	f.next = pool
 
+	hasOwnEnd := period.paysEarlier || !period.payouts.isEmpty() || !period.cover.isEmpty() || !period.uncollected.isEmpty()
+	if !isLatest && !hasOwnEnd { // only a cancelled payout divides it from the next period
+		return cover
+	}
 	paid := pool.payouts
 	if pool.isOverdrawn() {
 		paid = pool.affordablePayouts()

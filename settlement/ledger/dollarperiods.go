@@ -34,6 +34,8 @@ type claimPeriod struct {
 	deductions
 	payouts DollarClaim // as they were paid: JOULE, and the USD of sales
 	cover   DollarClaim // the deductions that the supplier has paid with JOULE outside its claim
+
+	paysEarlier bool // payouts of earlier periods had moved here before the next earnings came
 }
 
 // Fields implements Lister.
@@ -45,6 +47,7 @@ func (p *claimPeriod) Fields(f *Fields) {
 	Num(f, "cheapest", &p.cheapest)
 	p.payouts.Fields(f)
 	p.cover.Fields(f)
+	f.Bool("pays_earlier", &p.paysEarlier)
 }
 
 // periodSpan has the periods from first up to, but not including, end. It is empty if they aren't known.

@@ -80,7 +80,8 @@ func (l *Ledger) saveBook(b *claimBook) {
 		b.dropPeriod(l.withPending(b))
 	}
 	current := l.withPending(b)
-	hasPayouts := !current.fold().last.payouts.isEmpty()
+	payouts := current.fold().last.payouts
+	b.latest().paysEarlier = payouts != current.latest().payouts
 	for i := range b.periods {
 		b.periods[i].cover = current.periods[i].cover
 	}
@@ -97,7 +98,7 @@ func (l *Ledger) saveBook(b *claimBook) {
 	s.recent.earned = DollarClaim{}
 	p := current.latest()
 	s.recent.number = p.number
-	if hasPayouts || !p.cover.isEmpty() || !p.uncollected.isEmpty() {
+	if !payouts.isEmpty() || !p.cover.isEmpty() || !p.uncollected.isEmpty() {
 		s.recent.number = p.number + 1 // later earnings must not change these
 	}
 	claim := l.claimOf(b)

@@ -73,6 +73,9 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		"a sale before it is cancelled":       {"L1000 ", "j400 L125 S50 N400", "L125 S50", 4800},
 		"payouts that are paid in reverse":    {"L1000 ", "j400 L125 j2005 L500 Y2005 Y400", "J400 L125 J2005 L500", 7800},
 		"a fine before it is paid":            {high, "j1470 e490 L1000 Y1470", "J1470 e490 L1000", 4900},
+		"a sale that passes a cancellation":   {"L500 S20 L125 ", "j300 L1000 N300 C1", "L1000 C1", 7800},
+		"the same, corrected first":           {"L500 S20 L125 ", "j300 L1000 C1 N300", "L1000 C1", 7800},
+		"the same, for a cancelled sale":      {"L500 S20 L125 ", "s3 L1000 N3 C1", "L1000 C1", 7800},
 		"a recorded payout":                   {two, "P400 C2", "C2 P400", 900},
 		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
 	} {
