@@ -304,3 +304,23 @@ func TestM18_AFineReleasesNoLaterEarningsOfItsLease(t *testing.T) {
 	s.wait(8)
 	s.wantCents(4800)
 }
+
+// convict reports a lease of "acme", and waits until its fine is final.
+func (s *trader) convict(lease ledger.LeaseID) {
+	s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: lease, Customer: "acme", Why: "w"}).ID)
+	s.play(claimEvent{kind: 'F'})
+	s.wait(1)
+	s.l = throughSnapshot(s.t, s.l)
+}
+
+func TestM18_AWithdrawnRemedyIsHeldOnce(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L500 L500 L500")
+	s.deposit("card", 100, 0)
+	s.convict(s.spend("dc-1", 50))
+	s.convict(s.spend("dc-1", 50))
+	s.payOut(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.JOULE, Amount: 980 * joule, To: "wallet"})
+	s.wantCents(14500)
+	s.must(reversal("dispute", 100))
+	s.wantCents(9600)
+}

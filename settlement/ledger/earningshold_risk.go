@@ -261,6 +261,7 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 	for _, h := range l.earningsHolds.of(id) {
 		alreadyHeld[h.holder()] = plus(alreadyHeld[h.holder()], part(h).Charged)
 	}
+	withdrawn := l.withdrawnRemedies(id)
 	for _, lease := range leases {
 		recovered := part(EarningsHold{Charged: l.recovered(lease)}).Charged
 		counted := min(recovered, lostEarlier)
@@ -269,7 +270,10 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 		if lacking == 0 {
 			break
 		}
-		for _, whole := range l.earnedInParts(lease) {
+		fined := l.finedOf(lease)
+		gone := min(fined, withdrawn)
+		withdrawn -= gone
+		for _, whole := range l.earnedInParts(lease, fined-gone) {
 			earned := part(whole)
 			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
 			earned.Reason, earned.Until = HoldChargeback, UntilLifted
@@ -295,13 +299,13 @@ func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
 }
 
 // earnedInParts is earnedBy for what waits for its conversion, and for each of the lease's parts.
-func (l *Ledger) earnedInParts(id LeaseID) []EarningsHold {
+// fined is how much of the earnings to hold from the customer's remedy instead of the supplier.
+func (l *Ledger) earnedInParts(id LeaseID, fined NJ) []EarningsHold {
 	if !l.follows(RevisionClaims) {
 		return []EarningsHold{l.earnedBy(id)}
 	}
 	le := l.leases.get(int(id))
 	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted}}
-	fined := max(0, l.finedOf(id)-l.withdrawnRemedies(le.Customer))
 	for _, p := range le.partsOf(l.earningsOf(id)) {
 		kept := EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods}
 		taken := kept.cut(p.upTo(fined).charged)
