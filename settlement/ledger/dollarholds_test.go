@@ -324,3 +324,24 @@ func TestM18_AWithdrawnRemedyIsHeldOnce(t *testing.T) {
 	s.must(reversal("dispute", 100))
 	s.wantCents(9600)
 }
+
+// A transfer pays for the fined lease. While that is open, a card pays for another lease, at a lower exchange rate.
+func TestM18_AFineReleasesNoMoreJouleThanItTook(t *testing.T) {
+	for _, spent := range []uint64{25, 50, 51} {
+		s := newTrader(t)
+		s.playAll("L1000 J490")
+		s.deposit("transfer", 50, 0)
+		s.deposit("card", 100, 60)
+		lease := s.open("a")
+		const ms = 50 * 60_000
+		s.now += ms
+		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: ms}, false)}})
+		s.payOut(earningsRequest(490 * joule))
+		s.play(claimEvent{kind: 'X', rate: lowRate})
+		s.spend("dc-1", spent)
+		s.convict(lease)
+		if nj, nusd := s.l.Payable(s.now, 1), s.l.PayableDollars(s.now, 1); nj > 0 || nusd > 0 {
+			t.Errorf("of the card's %d USD, %d nJ or %d nUSD are payable, want nothing", spent, nj, nusd)
+		}
+	}
+}

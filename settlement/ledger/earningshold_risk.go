@@ -341,7 +341,15 @@ func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
 func (l *Ledger) holdRemedy(id LeaseID) {
 	le := l.leases.get(int(id))
 	for _, part := range le.partsOf(l.finedOf(id)) {
-		for _, h := range l.takeFromHolds(le, l.heldPartOf(id, le, part)) {
+		before := l.holdsFrom(l.now, le.Customer)
+		ended := l.takeFromHolds(le, l.heldPartOf(id, le, part))
+		released := before.amount() - l.earningsHolds.of(le.Customer).amount()
+		rounding := released / 1000
+		if released-rounding > ended.amount() { // those are another lease's earnings, which the supplier still has
+			l.earningsHolds.replace(le.Customer, before)
+			continue
+		}
+		for _, h := range ended {
 			h.Fined = true
 			l.earningsHolds.add(h)
 		}
