@@ -148,6 +148,9 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 	if err != nil {
 		return fmt.Errorf("the last snapshot wasn't saved: %w", err)
 	}
+	if saved.Torn != "" && len(r.state.Staged) > 0 && r.state.Checkpoint == unknownFingerprint { // a lost host's archive may still arrive
+		saved.IsSalvaged = true
+	}
 	if saved.IsSalvaged {
 		r.state.Staged = nil
 	}

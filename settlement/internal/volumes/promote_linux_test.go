@@ -237,3 +237,18 @@ func TestR3_AStoppedTasksVolumesDontWaitForTheCustomersBucket(t *testing.T) {
 		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
 	})
 }
+
+// A lost host's first archive may still arrive, and its snapshots must then be the newest.
+func TestR1_AKilledCommandWithoutAnArchiveLeavesTheNewestSnapshot(t *testing.T) {
+	withTwoBuckets(t, "checkpoint/step", func(s *simulation) {
+		s.config.VolumesEvery = time.Hour
+		task := s.startTask()
+		task.mustCrash.Store(true)
+		task.wait()
+		s.has("work", 0, files{"a": "given", "array": "0000"})
+		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
+		if !task.hasSaid(" work@") {
+			s.t.Error("the log names no snapshot")
+		}
+	})
+}
