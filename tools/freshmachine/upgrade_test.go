@@ -56,6 +56,8 @@ func followUpgradeGuide(t *testing.T, release string) {
 		if release == "0.4" {
 			m.run("joule server protect --ca-key joule-ca-key.pem", "recovery key")
 			awaitServers()
+		} else if m != first { // later releases make one key, in joule server init
+			shell(t, "cp '%s/root/joule-recovery.key' '%s/root'", first.root, m.root)
 		}
 	}
 
