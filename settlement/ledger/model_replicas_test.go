@@ -252,6 +252,9 @@ func (w *twins) follow(entries []ledger.Entry) {
 		switch fact := e.Fact.(type) {
 		case *ledger.FineChanged:
 			w.moved = w.moved || fact.State == ledger.FineAppealed || fact.State == ledger.FineVoided
+		case *ledger.FineProposed:
+			fine, _ := w.l.Fine(fact.ID)
+			w.moved = w.moved || fine.IsReport()
 		case *ledger.FineIssued:
 			w.moved = w.moved || fact.Approved != ""
 		}
