@@ -33,7 +33,7 @@ type UnavailableError struct {
 }
 
 func (e *UnavailableError) Error() string {
-	return fmt.Sprintf("no settlement server could serve the request: %v", e.Err)
+	return fmt.Sprintf("no settlement server answered: %v", e.Err)
 }
 
 func (e *UnavailableError) Unwrap() error { return e.Err }
