@@ -69,6 +69,7 @@ func inWorld(t *testing.T, name string, test func(*world)) {
 				key: bucket.Key{Endpoint: "http://s3.test", Region: "r", ID: "id", Secret: "secret"}, grant: bucket.Grant{Areas: areas}}
 			w.newTask()
 			test(w)
+			synctest.Wait() // a request still writes to the task's directory after its answer
 		})
 	})
 }
