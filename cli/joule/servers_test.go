@@ -290,6 +290,8 @@ func TestThreeProcesses(t *testing.T) {
 		if err := os.Rename(s.path(fmt.Sprint("s", i+1)), s.path(fmt.Sprintf("s%d.old", i+1))); err != nil {
 			t.Fatal(err)
 		}
+	}
+	for i := range 3 { // only now, or the first would join the old cluster
 		s.start(i)
 	}
 	s.ready(0, 1, 2)
