@@ -110,7 +110,7 @@ func TestLogsAreOutOfReach(t *testing.T) {
 // The signal of a stop is the job's, and the task has all of its kill timeout,
 // and no more than that: it is billed from its start to the kill.
 func TestKillSignalAndTimeout(t *testing.T) {
-	f := plainCluster.lock(t) // alone, since the task must note its signal within 50 ms
+	f := plainCluster.lock(t) // alone, so that the task notes the time just before its signal
 	for _, tc := range []struct {
 		name    string
 		signal  string
@@ -123,7 +123,10 @@ func TestKillSignalAndTimeout(t *testing.T) {
 		{"ignored", "SIGUSR2", 1500 * time.Millisecond, ":", "Exit Code: 137", 1500 * time.Millisecond},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			script := fmt.Sprintf("trap 'date +%%s%%3N > /alloc/asked; %s' %s; trap '' TERM; echo ready > /alloc/ready; while :; do sleep 0.02; done", tc.onStop, tc.signal)
+			// A trap can run any time after its signal. So it reports the last time at which the signal had certainly not come.
+			script := fmt.Sprintf(`trap 'echo $before > /alloc/asked; %s' %s; trap '' TERM
+				tick() { now=$EPOCHREALTIME; before=$now; }
+				tick; echo ready > /alloc/ready; while :; do tick; sleep 0.02; done`, tc.onStop, tc.signal)
 			job, alloc := f.submit(t, task{kind: "service", command: "/bin/bash", args: []string{"-c", script}, mutate: func(j *api.Job) {
 				m := j.TaskGroups[0].Tasks[0]
 				m.KillSignal, m.KillTimeout = tc.signal, &tc.timeout
@@ -145,15 +148,15 @@ func TestKillSignalAndTimeout(t *testing.T) {
 				began = a.TaskStates["main"].StartedAt
 				return nil
 			})
-			var asked int64
-			if _, err := fmt.Sscan(f.says(t, alloc, "alloc/asked", "\n"), &asked); err != nil {
+			var seconds, micros int64
+			if _, err := fmt.Sscanf(f.says(t, alloc, "alloc/asked", "\n"), "%d.%d", &seconds, &micros); err != nil {
 				t.Fatal(err)
 			}
 			run, err := f.seen(container(lease), "bash")
 			if err != nil {
 				t.Fatal(err)
 			}
-			if left := began.Add(run.Wall()).Sub(time.UnixMilli(asked)); left < tc.min-50*time.Millisecond {
+			if left := began.Add(run.Wall()).Sub(time.Unix(seconds, micros*1000)); left < tc.min {
 				t.Errorf("killed %v after the signal, want no less than %v", left, tc.min)
 			}
 		})

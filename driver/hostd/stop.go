@@ -53,8 +53,7 @@ func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 		sig = unix.SIGKILL // it stands still, and may run only where it is told to
 	}
 	if sig != unix.SIGKILL {
-		deadline := time.Now().Add(timeout)
-		t.deliverStopSignal(p, sig, deadline)
+		deadline := t.deliverStopSignal(p, sig, timeout)
 		timeout = time.Until(deadline)
 	} else {
 		timeout = 0
@@ -81,9 +80,10 @@ func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 	}
 }
 
-// deliverStopSignal sends the stop signal. A task that has just started may have no handler for it yet,
-// and would run and be billed until the deadline. Such a task gets the signal again once it has a handler.
-func (t *task) deliverStopSignal(p container.Proc, sig unix.Signal, deadline time.Time) {
+// deliverStopSignal sends the stop signal, and returns the deadline, which counts from then.
+// A task that has just started may have no handler for the signal yet, and would run and be billed until the deadline.
+// Such a task gets the signal again once it has a handler.
+func (t *task) deliverStopSignal(p container.Proc, sig unix.Signal, timeout time.Duration) time.Time {
 	lacksHandler := func() bool {
 		has, err := shim.HasHandler(t.dir, sig)
 		return err == nil && !has
@@ -95,21 +95,23 @@ func (t *task) deliverStopSignal(p container.Proc, sig unix.Signal, deadline tim
 	}
 	dropped := lacksHandler()
 	send() // a process that waits with sigwait or signalfd needs no handler
+	deadline := time.Now().Add(timeout)
 	if !dropped {
-		return
+		return deadline
 	}
 	ctx, cancel := context.WithDeadline(t.d.ctx, deadline)
 	defer cancel()
 	for lacksHandler() {
 		select {
 		case <-p.Done():
-			return
+			return deadline
 		case <-ctx.Done():
-			return
+			return deadline
 		case <-time.After(handlerCheckEvery):
 		}
 	}
 	send()
+	return deadline
 }
 
 // stopFor stops the task for a reason of ours, which is on disk first so that
