@@ -79,6 +79,7 @@ func (l *Ledger) Capture() *Capture {
 		dollarPayouts: l.dollarPayouts,
 		sales:         slices.Clone(l.sales),
 		claimBooks:    slices.Clone(l.claimBooks),
+		leaseParts:    slices.Clone(l.leaseParts),
 		deadlines:     slices.Clone(l.deadlines),
 	}}
 }

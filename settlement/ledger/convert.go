@@ -39,12 +39,12 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 			l.transfer(&Transfer{Debit: le.hold, Credit: accruedUSD, Amount: int64(amount), Reason: ReasonAccrue, Lease: id})
 			le.Unconverted = total
 			l.pending.add(uint64(id))
-			l.holdCharge(le, amount)
+			l.holdCharge(id, le, amount)
 		}
 	} else {
 		if amount > 0 {
 			l.transfer(&Transfer{Debit: le.hold, Credit: treasuryUSD, Amount: int64(amount), Reason: ReasonCharge, Lease: id, Rate: rate.ID})
-			l.holdCharge(le, amount)
+			l.holdCharge(id, le, amount)
 		}
 		convertedBefore, paidBefore := le.Charged-le.Unconverted, le.Paid
 		l.convertAccrued(id, le, le.Unconverted, rate)
@@ -195,7 +195,7 @@ type conversion struct {
 func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	earned := EarningsHold{Charged: c.dollars, Amount: c.paid}
 	if !l.follows(RevisionDollars) {
-		l.holdEarnings(le, earned)
+		l.holdEarnings(c.lease, le, earned)
 		return
 	}
 	earned.Dollars = l.addToClaim(le, c)
@@ -206,19 +206,11 @@ func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	if !l.follows(RevisionClaims) {
 		return
 	}
-	part := func(paid NJ, charged NUSD) leasePart {
-		p := leasePart{paid: paid, charged: charged, periods: earned.Periods}
-		if !l.addsClaim(le, c) {
-			p.unclaimed = DollarClaim{Amount: paid, Dollars: charged}
-		}
-		return p
-	}
-	if unheld.Charged < earned.Charged {
-		le.Parts.list[0].add(part(earned.Amount-unheld.Amount, earned.Charged-unheld.Charged))
-	}
-	if unheld.Charged > 0 {
-		le.Parts.list[cardPartsMax].add(part(unheld.Amount, unheld.Charged))
-	}
+	kind := earningsKind{periods: earned.Periods, isUnclaimed: !l.addsClaim(le, c)}
+	l.addToParts(c.lease, le, kind, unheld.Amount, unheld.Charged)
+	kind.isHeld = true
+	l.addToParts(c.lease, le, kind, earned.Amount-unheld.Amount, earned.Charged-unheld.Charged)
+	le.HeldLater = le.HeldLater || c.late // another lease's conversion may have filled this one's hold
 }
 
 // settle makes up for a charge that was deferred.

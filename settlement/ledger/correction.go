@@ -156,7 +156,7 @@ func (l *Ledger) correct(c *Correct) Result {
 	sums := l.corrected[c.Lease]
 	transfers := make([]Transfer, 0, CorrectionLegsMax)
 	supplier, taken := l.supplierOf(le.supplier), sums.takenBy(c.Legs, le)
-	book := l.correctedBook(c.Lease, le, taken)
+	book := l.correctedBook(c.Lease, l.withParts(c.Lease, le), taken)
 	var repriced repricing
 	if taken > 0 {
 		repriced = l.planRepricing(supplier, min(l.dueBack(book), taken))
@@ -207,9 +207,9 @@ func (l *Ledger) correct(c *Correct) Result {
 		l.reprice(book, repriced)
 	}
 	l.setClaim(supplier, claim)
-	l.reduceHolds(c.Lease, le, taken)
+	l.reduceHolds(c.Lease, l.withParts(c.Lease, le), taken)
 	if !l.Forgotten(c.Lease) {
-		l.leases.edit(int(c.Lease)).Parts.take(taken)
+		l.saveParts(c.Lease, l.leases.edit(int(c.Lease)), taken)
 	}
 	i, row := l.corrections.add()
 	id := CorrectionID(i)

@@ -37,18 +37,18 @@ func (c DollarClaim) less(taken NJ, le *LeaseRow) DollarClaim {
 	if le != nil && le.PayIn == USD {
 		earned := min(taken, le.Paid, c.Amount)
 		c.Amount -= earned
-		c.Dollars -= min(c.Dollars, le.dollarsFor(earned))
+		c.Dollars -= min(c.Dollars, leaseEarnings{LeaseRow: le}.dollarsFor(earned))
 		taken -= earned
 	}
 	return c.part(c.Amount - taken)
 }
 
 // dollarsFor returns what the customer paid for some of a lease's JOULE, rounded up.
-func (le *LeaseRow) dollarsFor(amount NJ) NUSD {
+func (le leaseEarnings) dollarsFor(amount NJ) NUSD {
 	if amount <= 0 || le.PayIn != USD {
 		return 0
 	}
-	if le.Parts == (leaseParts{}) {
+	if len(le.parts.list) == 0 {
 		return scaleUp(le.Charged-le.Unconverted, amount, le.Paid+le.Fee)
 	}
 	return le.lessFee(le.sumOf(amount).charged)
@@ -63,7 +63,7 @@ func (le *LeaseRow) claimFor(p leasePart) DollarClaim {
 	if le.PayIn != USD || le.Unclaimed >= le.Paid || p.unclaimed.Amount >= p.paid {
 		return DollarClaim{}
 	}
-	claimed := DollarClaim{Amount: p.paid, Dollars: p.charged}.minus(p.unclaimed)
+	claimed := p.claimed()
 	claimed.Dollars = le.lessFee(claimed.Dollars)
 	return claimed
 }

@@ -71,11 +71,9 @@ func TestM18_AHoldKeepsItsDollarsWhenItsJouleIsCorrected(t *testing.T) {
 	s.deposit("transfer", 50, 0)
 	s.deposit("card", 50, 30)
 	lease := s.open("a")
-	const ms = 50 * 60_000
 	for i, rate := range []ledger.NUSD{lowRate, highRate} {
-		s.now += ms
 		s.must(&ledger.SetRate{NUSDPerJoule: rate})
-		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: uint64(i+1) * ms}, i == 1)}})
+		s.charge(lease, i == 1)
 	}
 	s.must(reversal("dispute", 50))
 	s.must(s.correction(lease, 490*joule))
@@ -99,12 +97,10 @@ func TestM20_JouleThatIsDueIsNotCalledHeld(t *testing.T) {
 
 // spendInParts runs one lease that spends 50 USD at each exchange rate. A script follows the first 50 USD.
 func (s *trader) spendInParts(script string, rates ...ledger.NUSD) ledger.LeaseID {
-	const ms = 50 * 60_000
 	lease := s.open("parts")
 	for i, rate := range rates {
-		s.now += ms
 		s.play(claimEvent{kind: 'X', rate: rate})
-		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: uint64(i+1) * ms}, i == len(rates)-1)}})
+		s.charge(lease, i == len(rates)-1)
 		if i == 0 {
 			s.playAll(script)
 		}
@@ -233,9 +229,7 @@ func TestM18_AFinalFinePassesItsHoldToTheRemedy(t *testing.T) {
 					case "withdraw":
 						s.payOut(remedy)
 					case "fine":
-						s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: leases[fined], Customer: "acme", Why: "w"}).ID)
-						s.play(claimEvent{kind: 'F'})
-						s.wait(1)
+						s.convict(leases[fined])
 					}
 					s.l = throughSnapshot(t, s.l)
 				}
@@ -265,12 +259,10 @@ func TestM20_ACorrectionTakesTheClaimOfItsOwnPayment(t *testing.T) {
 		s.deposit("transfer", 50, 0)
 		s.deposit("card", 50, 30)
 		lease := s.open("a")
-		const ms = 50 * 60_000
 		for i := range 2 {
-			s.now += ms
 			s.must(&ledger.SetRate{NUSDPerJoule: highRate})
 			s.must(&ledger.SetDollarPayouts{On: i == claimed})
-			s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: uint64(i+1) * ms}, i == 1)}})
+			s.charge(lease, i == 1)
 		}
 		s.must(reversal("dispute", 50))
 		for range 2 {
@@ -294,13 +286,10 @@ func TestM18_AFineReleasesNoLaterEarningsOfItsLease(t *testing.T) {
 	s.deposit("transfer", 50, 0)
 	s.deposit("card", 50, 30)
 	lease := s.open("a")
-	const ms = 50 * 60_000
-	s.now += ms
-	s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: ms}, false)}})
+	s.charge(lease, false)
 	s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: lease, Customer: "acme", Why: "w"}).ID)
 	s.play(claimEvent{kind: 'E'})
-	s.now += ms
-	s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: 2 * ms}, true)}})
+	s.charge(lease, true)
 	s.wait(8)
 	s.wantCents(4800)
 }
@@ -333,15 +322,34 @@ func TestM18_AFineReleasesNoMoreJouleThanItTook(t *testing.T) {
 		s.deposit("transfer", 50, 0)
 		s.deposit("card", 100, 60)
 		lease := s.open("a")
-		const ms = 50 * 60_000
-		s.now += ms
-		s.must(&ledger.UsageBatch{Host: 1, Records: []ledger.Record{s.record(lease, ledger.Totals{WallMs: ms}, false)}})
+		s.charge(lease, false)
 		s.payOut(earningsRequest(490 * joule))
 		s.play(claimEvent{kind: 'X', rate: lowRate})
 		s.spend("dc-1", spent)
 		s.convict(lease)
 		if nj, nusd := s.l.Payable(s.now, 1), s.l.PayableDollars(s.now, 1); nj > 0 || nusd > 0 {
 			t.Errorf("of the card's %d USD, %d nJ or %d nUSD are payable, want nothing", spent, nj, nusd)
+		}
+	}
+}
+
+// The chargeback comes while the customer's request for its remedy is open.
+func TestM18_ARequestedRemedyIsHeldUnlessItIsBeingPaid(t *testing.T) {
+	for isClaimed, cents := range map[bool]int64{false: 9700, true: 4800} {
+		s := newTrader(t)
+		s.playAll("L500 L500")
+		s.deposit("card", 50, 0)
+		s.convict(s.spend("dc-1", 50))
+		request := &ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.JOULE, Amount: 1000 * joule, To: "wallet"}
+		claim := &ledger.ClaimWithdrawal{Withdrawal: ledger.WithdrawalID(s.must(request).ID), Operator: "till"}
+		if isClaimed {
+			s.must(claim)
+		}
+		s.must(reversal("dispute", 50))
+		s.wantCents(cents)
+		if !isClaimed {
+			s.must(&ledger.WriteOff{Customer: "acme", Amount: 50 * usd, Operator: "ann", Why: "w"})
+			s.refused(claim, ledger.CodeInsufficient)
 		}
 	}
 }

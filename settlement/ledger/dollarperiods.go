@@ -3,6 +3,7 @@ package ledger
 import (
 	"math"
 	"slices"
+	"sort"
 )
 
 // claimPeriodsMax is how many periods of a supplier can still be repriced. It bounds the ledger's memory.
@@ -72,7 +73,8 @@ func (s *periodSpan) include(other periodSpan) {
 // claimChange is what one event adds to some periods.
 type claimChange struct {
 	deductions
-	periods periodSpan
+	shares  periodShares // the proportions in which periods bear what is taken back
+	periods periodSpan   // the last one bears everything else
 	payout  DollarClaim
 }
 
@@ -201,31 +203,19 @@ func (l *Ledger) periodsOf(b *claimBook, id LeaseID) periodSpan {
 	return onlyPeriod(b.latest().number)
 }
 
-// apply adds a change to its periods, which share its deductions in proportion to their earnings.
-// The next period stands in for one that was dropped.
+// period returns one of the book's periods. The next period stands in for one that was dropped.
+func (b *claimBook) period(number uint32) *claimPeriod {
+	i := sort.Search(len(b.periods)-1, func(i int) bool { return b.periods[i].number >= number })
+	return &b.periods[i]
+}
+
 func (b *claimBook) apply(c claimChange) {
-	periods := b.periods
-	for len(periods) > 1 && periods[0].number < c.periods.first {
-		periods = periods[1:]
+	shares := c.shares.scaledTo(c.takenBack)
+	for _, s := range shares {
+		b.period(s.period).add(deductions{takenBack: s.DollarClaim, cheapest: c.cheapest})
 	}
-	for len(periods) > 1 && periods[len(periods)-2].number+1 >= c.periods.end {
-		periods = periods[:len(periods)-1]
-	}
-	var earned DollarClaim
-	for i := range periods {
-		earned = earned.plus(periods[i].earned)
-	}
-	for i := range len(periods) - 1 {
-		p := &periods[i]
-		part := DollarClaim{
-			Amount:  scale(c.takenBack.Amount, p.earned.Amount, max(1, earned.Amount)),
-			Dollars: scale(c.takenBack.Dollars, p.earned.Dollars, max(1, earned.Dollars)),
-		}
-		p.add(deductions{takenBack: part, cheapest: c.cheapest})
-		c.takenBack = c.takenBack.minus(part)
-		earned = earned.minus(p.earned)
-	}
-	last := &periods[len(periods)-1]
+	c.takenBack = c.takenBack.minus(shares.sum())
+	last := b.period(max(c.periods.end, 1) - 1)
 	last.add(c.deductions)
 	last.payouts = last.payouts.plus(c.payout)
 }
@@ -255,7 +245,11 @@ func (l *Ledger) adoptClaims() {
 		if le.PayIn == USD && le.Paid > 0 {
 			row := l.leases.edit(int(id))
 			row.Periods = onlyPeriod(0)
-			row.Parts.list[cardPartsMax] = row.whole().upTo(l.earningsOf(LeaseID(id)))
+			row.HeldLater = true
+			l.addToParts(LeaseID(id), row, earningsKind{periods: row.Periods}, row.Paid, row.whole().charged)
+			if corrected := row.Paid - l.earningsOf(LeaseID(id)); corrected > 0 {
+				l.saveParts(LeaseID(id), row, corrected)
+			}
 		}
 	}
 	for i := range l.earningsHolds {

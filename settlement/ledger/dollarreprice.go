@@ -187,7 +187,7 @@ func (l *Ledger) deductFinalFine(f *Fine) {
 
 // correctedBook returns the book of a lease's supplier once some of the lease's JOULE is taken back, or nil if no
 // book changes. Earnings that added no claim leave as a payout does.
-func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
+func (l *Ledger) correctedBook(id LeaseID, le leaseEarnings, taken NJ) *claimBook {
 	b := l.bookOf(l.supplierOf(le.supplier))
 	if b == nil || taken == 0 {
 		return nil
@@ -201,7 +201,8 @@ func (l *Ledger) correctedBook(id LeaseID, le *LeaseRow, taken NJ) *claimBook {
 	for _, part := range le.partsOf(le.uncorrected(taken)) {
 		claimed := le.claimFor(part)
 		unclaimed -= claimed.Amount
-		changes = append(changes, claimChange{periods: cmp.Or(part.periods, l.periodsOf(b, id)), deductions: newDeductions(claimed, DollarClaim{})})
+		periods := cmp.Or(part.periods, l.periodsOf(b, id))
+		changes = append(changes, claimChange{shares: part.shares, periods: periods, deductions: newDeductions(claimed, DollarClaim{})})
 	}
 	b.apply(l.joulePayout(b, unclaimed, NJ(l.balance(le.supplier)+l.requestedOf(le.supplier))-unclaimed))
 	return b.with(changes)
@@ -255,7 +256,8 @@ func (l *Ledger) ifHoldsAreTaken(b *claimBook, holds []EarningsHold) *claimFold 
 		if h.Periods.end == 0 {
 			h.Periods = onlyPeriod(b.latest().number)
 		}
-		changes = append(changes, claimChange{periods: h.Periods, deductions: newDeductions(l.claimedPartOf(h), DollarClaim{})})
+		claimed := slices.DeleteFunc(h.byPeriod(), func(s periodShare) bool { return s.Dollars == 0 })
+		changes = append(changes, claimChange{shares: claimed, periods: h.Periods, deductions: newDeductions(l.claimedPartOf(h), DollarClaim{})})
 	}
 	return l.withPending(b, changes...).fold()
 }

@@ -126,7 +126,7 @@ func TestM20_AnOpenWithdrawalShieldsNothingFromAFine(t *testing.T) {
 			s.playAll("L1000 L1000 L1000 " + events)
 			s.l = throughSnapshot(t, s.l)
 			s.wait(8)
-			got[i] = wealth{claimUSD: int64(s.l.PayableDollars(s.now, 1)), supplierJoule: int64(s.l.Payable(s.now, 1))}
+			got[i] = s.payable()
 		}
 		if !got[0].isNear(got[1]) {
 			t.Errorf("%s leaves %+v payable, but %q leaves %+v", script, got[0], same, got[1])

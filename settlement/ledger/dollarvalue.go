@@ -48,7 +48,7 @@ func (c DollarClaim) rate() NUSD {
 // given time if there is no lease that has converted USD.
 func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 	if le, ok := l.leaseRow(lease); ok && le.PayIn == USD && le.Paid > 0 {
-		return le.dollarsFor(amount)
+		return l.withParts(lease, le).dollarsFor(amount)
 	}
 	end := sort.Search(len(l.rates), func(i int) bool { return l.rates[i].Set > at })
 	for _, rate := range slices.Backward(l.rates[:end]) {
@@ -64,6 +64,7 @@ func (l *Ledger) penaltyDollars(amount NJ, lease LeaseID, at Time) NUSD {
 type fineValue struct {
 	earnings  DollarClaim // of a reported lease
 	penalty   DollarClaim
+	shares    periodShares // the proportions of the earnings
 	periods   periodSpan
 	granted   NJ // earnings that one correction took and another gave back, so that they have no claim
 	leasePaid NJ // what a reported lease had earned when the fine was issued
@@ -73,6 +74,7 @@ type fineValue struct {
 func (v *fineValue) Fields(f *Fields) {
 	v.earnings.Fields(f)
 	v.penalty.Fields(f)
+	List(f, "shares", (*[]periodShare)(&v.shares))
 	v.periods.Fields(f)
 	Num(f, "granted", &v.granted)
 	Num(f, "lease_paid", &v.leasePaid)
@@ -81,11 +83,12 @@ func (v *fineValue) Fields(f *Fields) {
 func (l *Ledger) valueFine(b *claimBook, p *FinePlan, issued Time) fineValue {
 	v := fineValue{periods: l.periodsOf(b, p.Lease)}
 	if p.Reason == FineWrongResults {
-		le, earned := l.leases.get(int(p.Lease)), min(p.Amount, l.earningsOf(p.Lease))
+		le, earned := l.leaseEarnings(p.Lease), min(p.Amount, l.earningsOf(p.Lease))
 		other := b.otherJoule(l.withPending(b).fold(), NJ(l.balance(le.supplier)))
 		v.granted = max(0, min(earned-le.uncorrected(earned), other))
 		v.earnings.Amount = earned - v.granted
 		v.earnings.Dollars = l.penaltyDollars(v.earnings.Amount, p.Lease, issued)
+		v.shares = le.sumOf(v.earnings.Amount).shares
 	}
 	v.penalty.Amount = p.Amount - v.earnings.Amount - v.granted
 	v.penalty.Dollars = l.penaltyDollars(v.penalty.Amount, 0, issued)
@@ -97,7 +100,7 @@ func (v fineValue) change(taken NJ) claimChange {
 	taken -= v.granted
 	d := newDeductions(v.earnings.part(taken), v.penalty.part(taken-v.earnings.Amount))
 	d.uncollected = v.earnings.plus(v.penalty).minus(d.takenBack).minus(d.penalties)
-	return claimChange{periods: v.periods, deductions: d}
+	return claimChange{shares: v.shares, periods: v.periods, deductions: d}
 }
 
 // claimedPartOf leaves out a hold's earnings from the time when payouts in USD were off.

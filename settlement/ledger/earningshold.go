@@ -49,6 +49,7 @@ type EarningsHold struct {
 	// Periods are those of its leases' parts, from RevisionClaims on. Parts that began in different periods have a hold each,
 	// the latest first, because their corrections would reprice different payouts.
 	Periods periodSpan
+	Shares  holdShares // of Amount and Dollars; what they leave out was earned in the last period
 
 	// Fined says that a report's final fine has taken these earnings, from RevisionClaims on. The hold then no longer
 	// binds the supplier, only the customer's remedy: see checkRemedies.
@@ -75,6 +76,27 @@ func (h *EarningsHold) Fields(f *Fields) {
 	Num(f, "amount", &h.Amount)
 }
 
+func (h *EarningsHold) earnings() DollarClaim {
+	return DollarClaim{Amount: h.Amount, Dollars: h.Dollars}
+}
+
+// byPeriod returns a new list with all of a hold's earnings.
+func (h *EarningsHold) byPeriod() periodShares {
+	known := h.Shares.get()
+	return known.plus(h.Periods.lastShare(h.earnings().minus(known.sum())))
+}
+
+// addEarnings adds another hold's JOULE and USD. It allocates nothing if they are all from this hold's last period.
+func (h *EarningsHold) addEarnings(more EarningsHold) {
+	isFromEarlier := more.Periods.end < h.Periods.end && !more.earnings().isEmpty()
+	if isFromEarlier || more.Periods.end > h.Periods.end || more.Shares.list != nil {
+		h.Shares = h.byPeriod().plus(more.byPeriod()).forHold()
+	}
+	h.Amount = NJ(addSat(int64(h.Amount), int64(more.Amount)))
+	h.Dollars = plus(h.Dollars, more.Dollars)
+	h.Periods.end = max(h.Periods.end, more.Periods.end)
+}
+
 // cut takes up to so much of the charge out of a hold, and returns that part.
 func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 	part := *h
@@ -83,6 +105,12 @@ func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 		part.Amount = scale(h.Amount, charged, h.Charged)
 		part.Unconverted = scale(h.Unconverted, charged, h.Charged)
 		part.Dollars = scale(h.Dollars, charged, h.Charged)
+	}
+	if h.Shares.list != nil && charged < h.Charged {
+		part.Shares = h.byPeriod().scaledTo(part.earnings()).forHold()
+		h.Shares = h.byPeriod().minus(part.Shares.get()).forHold()
+	} else {
+		h.Shares = holdShares{}
 	}
 	h.Charged -= part.Charged
 	h.Amount -= part.Amount
@@ -111,16 +139,14 @@ func (s *earningsHolds) add(h EarningsHold) {
 	}
 	row := &(*s)[i]
 	row.Charged = plus(row.Charged, h.Charged)
-	row.Amount = NJ(addSat(int64(row.Amount), int64(h.Amount)))
 	row.Unconverted = plus(row.Unconverted, h.Unconverted)
-	row.Dollars = plus(row.Dollars, h.Dollars)
-	row.Periods.include(h.Periods)
+	row.addEarnings(h)
 }
 
 // merged returns holds as people see them, without their periods.
 func (s earningsHolds) merged() (shown earningsHolds) {
 	for _, h := range s {
-		h.Periods = periodSpan{}
+		h.Periods, h.Shares = periodSpan{}, holdShares{}
 		shown.add(h)
 	}
 	return shown
@@ -167,7 +193,12 @@ func (l *Ledger) allHolds(now Time) earningsHolds {
 
 // EarningsHolds returns the holds on a supplier's earnings at a time: by customer, and then those of reports.
 func (l *Ledger) EarningsHolds(now Time, id SupplierID) []EarningsHold {
-	return append(l.paymentHolds(now, id).merged(), l.reportHolds(max(now, l.now), id)...)
+	holds := l.paymentHolds(now, id).merged()
+	for _, h := range l.reportHolds(max(now, l.now), id) {
+		h.Shares = holdShares{}
+		holds = append(holds, h)
+	}
+	return holds
 }
 
 // holdsByPeriod is EarningsHolds with the holds' periods.
@@ -263,6 +294,18 @@ func (l *Ledger) checkRemedies(id CustomerID, amount int64) Result {
 		l.customerName(id), money(free, JOULE), money(amount, JOULE), money(held, JOULE))
 }
 
+// blockedRemedy says why a customer's open withdrawals in JOULE must wait, or returns "". A chargeback can reach
+// a remedy that was already requested.
+func (l *Ledger) blockedRemedy(now Time, id CustomerID) string {
+	fined := slices.DeleteFunc(l.holdsFrom(max(now, l.now), id), func(h EarningsHold) bool { return !h.Fined })
+	held := int64(min(fined.amount(), l.remediesOf(id)))
+	if held <= l.balance(l.customers.get(int(id)).account(JOULE)) {
+		return ""
+	}
+	return fmt.Sprintf("remedies of %s of customer %q are held, because its payments can be or were taken back: cancel the withdrawal, and request less",
+		money(held, JOULE), l.customerName(id))
+}
+
 func (l *Ledger) restoreEarningsHolds(st *State) error {
 	if !l.follows(RevisionHolds) && len(st.EarningsHolds) > 0 {
 		return fmt.Errorf("restore ledger: revision %d has %d holds", l.revision, len(st.EarningsHolds))
@@ -270,7 +313,7 @@ func (l *Ledger) restoreEarningsHolds(st *State) error {
 	for i, h := range st.EarningsHolds {
 		known := l.customers.has(int(h.Customer)) && l.suppliers.has(int(h.Supplier)) && h.Reason >= HoldCardPayment && h.Reason <= HoldWrittenOff
 		ordered := i == 0 || compareHolds(st.EarningsHolds[i-1], h) < 0
-		if !known || !ordered || h.Until <= 0 || h.Charged <= 0 || h.Amount < 0 || h.Dollars < 0 || h.Unconverted < 0 || h.Unconverted > h.Charged {
+		if !known || !ordered || !h.Shares.get().isValid() || h.Until <= 0 || h.Charged <= 0 || h.Amount < 0 || h.Dollars < 0 || h.Unconverted < 0 || h.Unconverted > h.Charged {
 			return fmt.Errorf("restore earnings hold %d: %+v is out of range or out of order", i+1, h)
 		}
 	}

@@ -134,9 +134,9 @@ func (l *Ledger) dropEndedHolds(id CustomerID) { l.earningsHolds.replace(id, l.h
 
 // holdCharge must follow a charge at once, while the ledger can tell which money it has spent. The supplier
 // may be paid much later, and fillHolds then adds the JOULE.
-func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
+func (l *Ledger) holdCharge(id LeaseID, le *LeaseRow, charged NUSD) {
 	if l.follows(RevisionDollars) {
-		l.holdEarnings(le, EarningsHold{Charged: charged, Unconverted: charged})
+		l.holdEarnings(id, le, EarningsHold{Charged: charged, Unconverted: charged})
 	}
 }
 
@@ -144,7 +144,7 @@ func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
 func (l *Ledger) holdUnconverted() {
 	for id, ok := l.pending.next(1); ok; id, ok = l.pending.next(id + 1) {
 		if le := l.leases.get(int(id)); le.Unconverted > 0 {
-			l.holdCharge(le, le.Unconverted)
+			l.holdCharge(LeaseID(id), le, le.Unconverted)
 		}
 	}
 }
@@ -162,15 +162,13 @@ func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) EarningsHold {
 		}
 		part := earned.cut(h.Unconverted)
 		h.Unconverted -= part.Charged
-		h.Amount = NJ(addSat(int64(h.Amount), int64(part.Amount)))
-		h.Dollars = plus(h.Dollars, part.Dollars)
-		h.Periods.end = max(h.Periods.end, part.Periods.end)
+		h.addEarnings(part)
 	}
 	return earned
 }
 
 // holdEarnings holds the earnings from the customer's latest charge, as far as that spent money at risk.
-func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
+func (l *Ledger) holdEarnings(lease LeaseID, le *LeaseRow, earned EarningsHold) {
 	if !l.follows(RevisionHolds) || l.lent == 0 && len(l.restrictions) == 0 {
 		return
 	}
@@ -200,8 +198,8 @@ func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
 	earned.Reason, earned.Until = last.reason, last.until
 	if l.follows(RevisionClaims) {
-		le.Parts.spend(last.until, onlyPeriod(l.suppliers.get(int(earned.Supplier)).recent.number))
-		earned.Periods = le.Parts.list[0].periods
+		l.spendPayment(lease, le, last.until)
+		earned.Periods = onlyPeriod(le.Recent.since)
 	}
 	l.earningsHolds.add(earned.cut(atRisk))
 }
@@ -249,7 +247,7 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, si
 		})
 	}
 	l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
-		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods}
+		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods, Shares: h.Shares}
 	})
 }
 
@@ -278,6 +276,9 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
 			earned.Reason, earned.Until = HoldChargeback, UntilLifted
 			earned.Fined = whole.Fined
+			if lacking > 0 && earned.Charged > 0 && l.follows(RevisionClaims) {
+				l.leases.edit(int(lease)).HeldLater = true
+			}
 			alreadyHeld[earned.holder()] -= earned.cut(alreadyHeld[earned.holder()]).Charged
 			held := earned.cut(lacking)
 			l.earningsHolds.add(held)
@@ -289,10 +290,11 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 
 // earnedBy returns the amounts of a hold on all of a lease's earnings.
 func (l *Ledger) earnedBy(id LeaseID) EarningsHold {
-	le := l.leases.get(int(id))
+	le := l.leaseEarnings(id)
 	earned := EarningsHold{Charged: le.Charged, Unconverted: le.Unconverted, Amount: l.earningsOf(id), Periods: le.Periods}
 	if l.follows(RevisionDollars) {
 		earned.Dollars = le.dollarsFor(earned.Amount)
+		earned.Shares = le.sumOf(earned.Amount).shares.scaledTo(earned.earnings()).forHold()
 	}
 	earned.Charged -= l.correctedCharge(id)
 	return earned
@@ -304,10 +306,11 @@ func (l *Ledger) earnedInParts(id LeaseID, fined NJ) []EarningsHold {
 	if !l.follows(RevisionClaims) {
 		return []EarningsHold{l.earnedBy(id)}
 	}
-	le := l.leases.get(int(id))
+	le := l.leaseEarnings(id)
 	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted}}
 	for _, p := range le.partsOf(l.earningsOf(id)) {
 		kept := EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods}
+		kept.Shares = p.shares.scaledTo(kept.earnings()).forHold()
 		taken := kept.cut(p.upTo(fined).charged)
 		taken.Fined = true
 		fined -= min(fined, p.paid)
@@ -326,20 +329,32 @@ func (l *Ledger) finedOf(id LeaseID) NJ {
 	return min(f.Plan.Taken(), l.earningsOf(id))
 }
 
-// withdrawnRemedies returns the remedies of a customer's reports that have left its balance, so that no hold can keep them.
-func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
+// remediesOf returns what the final fines of a customer's reports have paid it.
+func (l *Ledger) remediesOf(id CustomerID) NJ {
 	var paid int64
 	for _, fine := range l.reportsOf[id] {
 		if f := l.fines.get(int(fine)); f.State == FineFinal {
 			paid = addSat(paid, int64(f.Plan.Remedy))
 		}
 	}
-	return NJ(max(0, paid-l.balance(l.customers.get(int(id)).account(JOULE))))
+	return NJ(paid)
+}
+
+// withdrawnRemedies returns a customer's remedies that are paid out or being paid, so that no hold can keep them.
+func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
+	account := l.customers.get(int(id)).account(JOULE)
+	kept := l.balance(account)
+	for _, w := range l.openWithdrawalsOf(account) {
+		if _, isClaimed := l.claimed.get(uint32(w.ID)); !isClaimed {
+			kept += w.Amount
+		}
+	}
+	return max(0, l.remediesOf(id)-NJ(kept))
 }
 
 // holdRemedy follows a report's final fine. The holds on the lease's earnings pass to the customer, as the money does.
 func (l *Ledger) holdRemedy(id LeaseID) {
-	le := l.leases.get(int(id))
+	le := l.leaseEarnings(id)
 	for _, part := range le.partsOf(l.finedOf(id)) {
 		before := l.holdsFrom(l.now, le.Customer)
 		ended := l.takeFromHolds(le, l.heldPartOf(id, le, part))
@@ -361,7 +376,7 @@ func (l *Ledger) correctedCharge(id LeaseID) NUSD {
 	if !l.follows(RevisionClaims) || l.corrected[id].fromSupplier <= 0 {
 		return 0
 	}
-	le := l.leases.get(int(id))
+	le := l.leaseEarnings(id)
 	return max(0, le.whole().charged-le.sumOf(l.earningsOf(id)).charged)
 }
 
@@ -405,17 +420,23 @@ func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
 
 // heldPartOf returns how much of the earnings that a correction takes can be among the held ones. Card payments and
 // debts hold a customer's latest charges, so the correction of an earlier lease must not release those.
-func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken leasePart) leasePart {
+func (l *Ledger) heldPartOf(id LeaseID, le leaseEarnings, taken leasePart) leasePart {
+	mayBeHeld := taken.until > l.now || le.HeldLater || l.Forgotten(id)
 	var latest, other NUSD
 	for _, h := range l.holdsFrom(l.now, le.Customer) {
 		if !h.binds(l.supplierOf(le.supplier)) {
 			continue
 		}
+		outlastsPayment := taken.until != 0 && h.Reason != HoldCardPayment
+		mayBeHeld = mayBeHeld || outlastsPayment
 		if h.Reason == HoldCardPayment || h.Reason == HoldChargeback {
 			latest = plus(latest, h.Charged-h.Unconverted)
 		} else {
 			other = plus(other, h.Charged-h.Unconverted)
 		}
+	}
+	if !mayBeHeld {
+		return leasePart{}
 	}
 	if latest == 0 {
 		return taken
@@ -428,7 +449,7 @@ func (l *Ledger) heldPartOf(id LeaseID, le *LeaseRow, taken leasePart) leasePart
 }
 
 // chargedAfter returns the converted charges, less corrections and fines, of the same parties' leases that opened after a lease had closed.
-func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
+func (l *Ledger) chargedAfter(id LeaseID, le leaseEarnings) (sum NUSD) {
 	var closed Time // of a forgotten lease, only the number tells
 	if !l.Forgotten(id) {
 		if le.Reason == CloseNone {
@@ -439,7 +460,7 @@ func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
 	for i, next := range l.leases.all() {
 		sameParties := next.Customer == le.Customer && next.supplier == le.supplier
 		if sameParties && LeaseID(i) > id && next.Opened >= closed {
-			fined := next.sumOf(l.finedOf(LeaseID(i))).charged
+			fined := l.withParts(LeaseID(i), next).sumOf(l.finedOf(LeaseID(i))).charged
 			sum = plus(sum, max(0, next.Charged-next.Unconverted-l.correctedCharge(LeaseID(i))-fined))
 		}
 	}
@@ -448,7 +469,7 @@ func (l *Ledger) chargedAfter(id LeaseID, le *LeaseRow) (sum NUSD) {
 
 // reduceHolds must precede a correction that takes an amount back from a lease's supplier. That
 // amount is no longer held. Holds without an end go first.
-func (l *Ledger) reduceHolds(id LeaseID, le *LeaseRow, taken NJ) {
+func (l *Ledger) reduceHolds(id LeaseID, le leaseEarnings, taken NJ) {
 	if l.follows(RevisionClaims) && le.sumOf(taken).charged > 0 {
 		for _, part := range le.partsOf(taken) {
 			l.takeFromHolds(le, l.heldPartOf(id, le, part))
@@ -472,7 +493,7 @@ func (l *Ledger) reduceHolds(id LeaseID, le *LeaseRow, taken NJ) {
 
 // takeFromHolds is reduceHolds at the exchange rate of a lease's part. A hold mixes leases, so its own rate may differ.
 // The holds that remain share the JOULE and USD that remain. It returns what is no longer held.
-func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) (ended earningsHolds) {
+func (l *Ledger) takeFromHolds(le leaseEarnings, taken leasePart) (ended earningsHolds) {
 	if taken.charged == 0 {
 		return nil
 	}
@@ -488,6 +509,7 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) (ended earningsHol
 		return h.binds(supplier) && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
 	}
 	left := EarningsHold{Amount: -taken.paid, Dollars: -le.claimFor(taken).Dollars}
+	var shares periodShares
 	for i, h := range slices.Backward(holds) {
 		if !mayHaveLease(h) {
 			continue
@@ -500,8 +522,10 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) (ended earningsHol
 		left.Charged += holds[i].Charged - h.Unconverted
 		left.Amount += h.Amount
 		left.Dollars += h.Dollars
+		shares = shares.plus(h.byPeriod())
 	}
 	left.Amount, left.Dollars = max(0, left.Amount), max(0, left.Dollars)
+	left.Shares = shares.minus(taken.shares.scaledTo(le.claimFor(taken))).scaledTo(left.earnings()).forHold()
 	if left.Charged == 0 {
 		left = EarningsHold{}
 	}
@@ -509,7 +533,7 @@ func (l *Ledger) takeFromHolds(le *LeaseRow, taken leasePart) (ended earningsHol
 	for _, h := range holds {
 		if mayHaveLease(h) {
 			part := left.cut(h.Charged - h.Unconverted)
-			h.Amount, h.Dollars = part.Amount, part.Dollars
+			h.Amount, h.Dollars, h.Shares = part.Amount, part.Dollars, part.Shares
 		}
 		kept.add(h)
 	}

@@ -136,6 +136,7 @@ func (l *Ledger) forgetLease(id LeaseID) {
 		l.handovers.remove(row)
 	}
 	delete(l.handoversOf, id)
+	l.leaseParts.remove(uint32(id))
 
 	l.leaseIndex.remove(l.hash(l.texts.prefix(texts, leaseGroup)), int(id))
 	l.texts.drop(texts)

@@ -52,6 +52,7 @@ func (l *Ledger) cloneSmallTables() {
 	l.locations = slices.Clone(l.locations)
 	l.hostRecords, l.recalled = slices.Clone(l.hostRecords), slices.Clone(l.recalled)
 	l.earningsHolds = slices.Clone(l.earningsHolds)
+	l.leaseParts = slices.Clone(l.leaseParts)
 	l.claimBooks = slices.Clone(l.claimBooks)
 	l.sales, l.deadlines = slices.Clone(l.sales), slices.Clone(l.deadlines)
 

@@ -381,7 +381,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 	captured := []string{"now", "revision", "losses", "policy", "rates", "texts", "accounts", "withdrawing", "escrow", "customers", "suppliers", "hosts",
 		"jobNames", "leases", "leaseTerms", "keys", "turned", "refused", "entryCount", "inForce", "pause", "pauseSince", "override", "convertNext",
 		"pools", "slots", "tenures", "members", "devices", "handovers", "withdrawals", "corrections", "unbondings", "fines", "offences", "marks", "extras", "controls", "people", "orders", "web", "invoices", "invitations", "addresses", "claimed", "started", "gpuOffers", "receivers",
-		"dollarPayouts", "sales", "claimBooks", "deadlines", "hasCaps", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "locations", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
+		"dollarPayouts", "sales", "claimBooks", "leaseParts", "deadlines", "hasCaps", "earningsHolds", "restrictions", "recoveries", "payoutsHeld", "hostRecords", "locations", "earnedStake", "forgetting", "ratePages", "recalled", "unsorted", "brief"}
 	typ := reflect.TypeFor[Ledger]()
 	for i := range typ.NumField() {
 		name := typ.Field(i).Name

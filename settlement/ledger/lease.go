@@ -52,8 +52,8 @@ type LeaseRow struct {
 
 	Unclaimed NJ         // the earnings that added nothing to the supplier's claim, from RevisionClaims on
 	Periods   periodSpan // in which the other earnings were added
-	Parts     leaseParts
-	_         [8]byte // fills the last cache line
+	Recent    recentEarnings
+	HeldLater bool // a hold may have earnings that weren't held when their customer was charged
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

@@ -21,6 +21,7 @@ type Ledger struct {
 	claimedDollars NUSD // of all suppliers
 	sales          sparse[Sale]
 	claimBooks     sparse[claimBook]
+	leaseParts     sparse[leaseParts]
 
 	inForce     RateID // the newest that ever was free to convert; 0: no rate yet
 	pause       PauseReason

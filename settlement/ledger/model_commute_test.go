@@ -21,6 +21,7 @@ type trader struct {
 	fines       map[int]ledger.FineID       // by story
 	withdrawals map[int]ledger.WithdrawalID // by story
 	refusals    map[int]bool                // by story
+	wallMs      map[ledger.LeaseID]uint64
 }
 
 const tradersStake = 100_000
@@ -28,7 +29,7 @@ const tradersStake = 100_000
 func newTrader(t fataler) *trader { return newTraderAt(t, ledger.RevisionLast) }
 
 func newTraderAt(t fataler, revision ledger.Revision) *trader {
-	s := &trader{seller: &seller{bench: newBench(t, ledger.USD, ledger.Prices{Base: 60 * usd})},
+	s := &trader{seller: &seller{bench: newBench(t, ledger.USD, ledger.Prices{Base: 60 * usd})}, wallMs: map[ledger.LeaseID]uint64{},
 		fines: map[int]ledger.FineID{}, withdrawals: map[int]ledger.WithdrawalID{}, refusals: map[int]bool{}}
 	s.must(revision.Command())
 	s.must(&ledger.Mint{Amount: 1_000_000 * joule, Ref: "m"})
@@ -84,7 +85,7 @@ func (s *trader) play(e claimEvent) {
 	customer := fmt.Sprint("c", e.lease)
 	switch e.kind {
 	case 'L':
-		s.earnFrom(customer)
+		s.earnFrom(fmt.Sprint("c", len(s.leases)))
 	case 'C':
 		s.try(e, s.correction(s.leases[e.lease], e.amount))
 	case 'G':

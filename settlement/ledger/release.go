@@ -100,7 +100,7 @@ func (l *Ledger) reportValue(id FineID) NUSD {
 		return 0
 	}
 	earned := l.earningsOf(f.Case.Lease)
-	return max(l.leases.get(int(f.Case.Lease)).dollarsFor(earned), l.inUSD(int64(earned), JOULE))
+	return max(l.leaseEarnings(f.Case.Lease).dollarsFor(earned), l.inUSD(int64(earned), JOULE))
 }
 
 // finedDollars returns what an issued fine keeps of its supplier's claim.

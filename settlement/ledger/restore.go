@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 )
 
 // FromState rebuilds a ledger, and refuses a state that no ledger can have:
@@ -113,6 +112,9 @@ func FromState(st *State) (*Ledger, error) {
 		return nil, err
 	}
 	if err := l.claimBooks.restore("claim of supplier", st.ClaimBooks, l.suppliers.len(), checkClaimBook); err != nil {
+		return nil, err
+	}
+	if err := l.leaseParts.restore("parts of lease", st.LeaseParts, l.leases.last(), l.checkLeaseParts); err != nil {
 		return nil, err
 	}
 	if err := l.deadlines.restore("deadline", st.Deadlines, l.leases.last(), l.checkDeadline); err != nil {
@@ -272,7 +274,7 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 	case le.Opened < 0 || le.Opened > l.now || s.Closed < 0 || s.Closed > l.now:
 		return fmt.Errorf("opened %d, closed %d: after %d", le.Opened, s.Closed, l.now)
 	case min(s.FirstHold, le.Hold, int64(le.HeldNUSD), int64(le.Charged), int64(le.Unconverted), int64(le.Paid), int64(le.Fee)) < 0,
-		le.Unclaimed < 0, slices.ContainsFunc(le.Parts.list[:], leasePart.isNegative):
+		le.Unclaimed < 0, le.Recent.paid < 0, le.Recent.charged < 0:
 		return fmt.Errorf("negative amount in %+v", *le)
 	}
 	slice, ok := sliceCost(s.SliceMs, le.Resources, &le.Prices)

@@ -159,7 +159,11 @@ func (l *Ledger) PayoutBlocked(now Time, w *Withdrawal) string {
 	if res, ok := l.checkNoDebt(CustomerID(a.party)); !ok {
 		return res.Msg
 	}
-	return l.checkNotDisputed(now, CustomerID(a.party)).Msg
+	why := l.checkNotDisputed(now, CustomerID(a.party)).Msg
+	if why == "" && w.Currency == JOULE {
+		return l.blockedRemedy(now, CustomerID(a.party))
+	}
+	return why
 }
 
 func (l *Ledger) blockedForSupplier(now Time, id SupplierID, w *Withdrawal) string {

@@ -95,6 +95,7 @@ type State struct {
 	Sales         []Sale
 	Deadlines     []LeaseDeadline
 	ClaimBooks    []claimBook
+	LeaseParts    []leaseParts
 
 	// All below is empty before the first Forget.
 	Forgetting   Forgetting
@@ -316,6 +317,7 @@ func (l *Ledger) State() *State {
 	st.DollarPayouts = l.dollarPayouts
 	st.Sales = append(st.Sales, l.sales...)
 	st.ClaimBooks = append(st.ClaimBooks, l.claimBooks...)
+	st.LeaseParts = append(st.LeaseParts, l.leaseParts...)
 	st.Deadlines = append(st.Deadlines, l.deadlines...)
 	st.EarningsHolds = append(st.EarningsHolds, l.earningsHolds...)
 	st.Restrictions = append(st.Restrictions, l.restrictions...)

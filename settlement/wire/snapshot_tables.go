@@ -125,7 +125,8 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			if version >= snapshotClaims {
 				ledger.Num(f, "unclaimed", &s.Row.Unclaimed)
 				s.Row.Periods.Fields(f)
-				s.Row.Parts.Fields(f)
+				s.Row.Recent.Fields(f)
+				f.Bool("held_later", &s.Row.HeldLater)
 			}
 		}
 		device = func(d *ledger.Device, f *ledger.Fields) {
@@ -157,6 +158,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			ledger.Num(f, "dollars", &h.Dollars)
 			if version >= snapshotClaims {
 				h.Periods.Fields(f)
+				h.Shares.Fields(f)
 				f.Bool("fined", &h.Fined)
 			}
 		}
@@ -242,7 +244,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 		c.pools = append(c.pools, list("deadlines", &st.Deadlines, (*ledger.LeaseDeadline).Fields))
 	}
 	if version >= snapshotClaims {
-		c.pools = append(c.pools, list("claim_books", &st.ClaimBooks, ownFields))
+		c.pools = append(c.pools, list("claim_books", &st.ClaimBooks, ownFields), list("lease_parts", &st.LeaseParts, ownFields))
 	}
 	return c
 }
