@@ -396,7 +396,7 @@ func TestCaptureKnowsEveryField(t *testing.T) {
 func TestRowsAreLaidOut(t *testing.T) {
 	for typ, size := range map[reflect.Type]uintptr{
 		reflect.TypeFor[account](): 16, reflect.TypeFor[customer](): 24, reflect.TypeFor[supplier](): 120, reflect.TypeFor[host](): 96 + 8*dimension.Extras,
-		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 8 * 64, reflect.TypeFor[leaseTerms](): 64,
+		reflect.TypeFor[job](): 16, reflect.TypeFor[jobName](): 48, reflect.TypeFor[LeaseRow](): 6 * 64, reflect.TypeFor[leaseTerms](): 64,
 		reflect.TypeFor[keyRow](): 64,
 	} {
 		if typ.Size() != size {
