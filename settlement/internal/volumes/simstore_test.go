@@ -1,0 +1,188 @@
+package volumes
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+)
+
+var storeSeeds = flag.Uint64("stores", 8, "how many seeds TestSimulatedStore runs")
+
+// storeSim has customers, tasks and cleaners use one volume at once. Each step goes to a new server, and the bucket
+// is slow, fails, and loses answers.
+type storeSim struct {
+	*world
+	isFaulty     atomic.Bool
+	acknowledged sync.Map // files by their manifest
+
+	mu     sync.Mutex
+	random *rand.Rand
+}
+
+func TestSimulatedStore(t *testing.T) {
+	for seed := range *storeSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			inVirtualTime(t, func(w *world) {
+				testkit.NoError(w.t, w.probe(w.t.Context()))
+				s := &storeSim{world: w, random: rand.New(rand.NewPCG(seed, 1))}
+				w.s3 = s.withFaults(w.s3)
+				var compared int
+				for range 8 {
+					s.playRound()
+					compared += s.checkSnapshots()
+				}
+				if compared == 0 {
+					w.t.Error("no acknowledged snapshot was listed")
+				}
+				w.cleanUpAfter(0)
+			})
+		})
+	}
+}
+
+func (s *storeSim) below(limit int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.random.IntN(limit)
+}
+
+func (s *storeSim) upTo(limit time.Duration) time.Duration {
+	return time.Duration(1 + s.below(int(limit)))
+}
+
+func (s *storeSim) withFaults(plain http.RoundTripper) transportFunc {
+	delay := func() {
+		if s.below(12) == 0 {
+			time.Sleep(s.upTo(4 * time.Minute))
+		}
+		time.Sleep(s.upTo(100 * time.Millisecond))
+	}
+	return func(r *http.Request) (*http.Response, error) {
+		if !s.isFaulty.Load() {
+			return plain.RoundTrip(r)
+		}
+		delay()
+		resp, err := plain.RoundTrip(r)
+		delay()
+		switch s.below(40) {
+		case 0:
+			return nil, syscall.ECONNRESET
+		case 1, 2:
+			return answerWith(http.StatusInternalServerError), nil
+		}
+		return resp, err
+	}
+}
+
+func (s *storeSim) server() *Store {
+	server := s.newServer()
+	server.Keep = 20 * time.Minute
+	server.probed.Store(true)
+	server.guards.Store(s.guards.Load())
+	return server
+}
+
+func (s *storeSim) playRound() {
+	ctx := s.t.Context()
+	cleanUp := func() { _ = s.server().CleanUp(ctx) }
+	put := func() { s.putAs(nil) }
+	rollBack := func() { _, _ = s.server().RollBack(ctx, acme, "work", s.anySnapshot()) }
+	remove := func() {
+		id := s.anySnapshot()
+		if s.below(20) == 0 {
+			id = 0 // the whole volume
+		}
+		_, _ = s.server().Remove(ctx, acme, "work", id)
+	}
+	s.isFaulty.Store(true)
+	var actors sync.WaitGroup
+	for _, act := range []func(){cleanUp, cleanUp, put, put, rollBack, remove, s.runTask} {
+		actors.Go(func() {
+			for range 4 {
+				time.Sleep(s.upTo(200 * time.Second))
+				act()
+			}
+		})
+	}
+	actors.Wait()
+	time.Sleep(10 * time.Minute)
+	s.isFaulty.Store(false)
+}
+
+// runTask sometimes starts a task that saves five times, and whose host may be lost meanwhile.
+func (s *storeSim) runTask() {
+	if s.below(3) > 0 {
+		return
+	}
+	task := s.task("attic", "work:/w")
+	end := func() { s.standings.Store(task.Lease, Gone) }
+	loss := time.AfterFunc(s.upTo(25*time.Minute), end)
+	for range 5 {
+		s.putAs(task)
+	}
+	loss.Stop()
+	end()
+}
+
+func (s *storeSim) putAs(task *Task) {
+	v := s.as(acme, task, "work")
+	v.Step = func(ctx context.Context, step *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
+		if task == nil {
+			return s.server().Step(ctx, acme, nil, step)
+		}
+		now := *task
+		now.Standing = s.standing(task.Lease)
+		return s.server().Step(ctx, acme, &now, step)
+	}
+	content := files{"a": fmt.Sprint("a", s.below(2)), "b": fmt.Sprint("b", s.below(3)), "c": fmt.Sprint("c", s.below(9))}
+	if v.Put(s.t.Context(), &volume.Copy{Dir: s.dirWith(content)}) == nil {
+		s.acknowledged.Store(v.Head.Manifest, content)
+	}
+}
+
+// listed returns nothing if the volume is removed, or the bucket fails.
+func (s *storeSim) listed() []*joulev1.VolumeSnapshot {
+	list, err := s.server().List(s.t.Context(), acme, "work")
+	if err != nil {
+		return nil
+	}
+	return list.Volumes[0].Snapshots
+}
+
+func (s *storeSim) anySnapshot() uint64 {
+	all := s.listed()
+	if len(all) == 0 {
+		return 1
+	}
+	return all[s.below(len(all))].Id
+}
+
+// checkSnapshots restores each listed snapshot, and returns how many of them were acknowledged.
+func (s *storeSim) checkSnapshots() (compared int) {
+	for _, snapshot := range s.listed() {
+		reader, dir := s.as(acme, nil, "work"), s.t.TempDir()
+		reader.Head = snapshot
+		if _, err := reader.Get(s.t.Context(), &volume.Copy{Dir: dir}); err != nil {
+			s.t.Fatalf("snapshot %d: %v", snapshot.Id, err)
+		}
+		if want, ok := s.acknowledged.Load(snapshot.Manifest); ok {
+			s.dirHas(dir, want.(files))
+			compared++
+		}
+	}
+	if counted, stored := s.used(); stored > counted {
+		s.t.Errorf("%d bytes count against the quota, but %d are stored", counted, stored)
+	}
+	return compared
+}
