@@ -11,6 +11,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -40,6 +41,15 @@ func (r *Refusal) Error() string {
 // IsElsewhere reports whether the request was for another region than the bucket's.
 func (r *Refusal) IsElsewhere() bool {
 	return r.Region != "" && (r.Status/100 == 3 || r.Status == http.StatusBadRequest)
+}
+
+// transientCodes are S3's client errors that may pass. The customer can replace an expired token.
+var transientCodes = []string{"RequestTimeout", "BadDigest", "IncompleteBody", "ExpiredToken", "OperationAborted"}
+
+// IsTransient reports whether another try may succeed.
+func (r *Refusal) IsTransient() bool {
+	return r.Status >= http.StatusInternalServerError || r.Status == http.StatusTooManyRequests ||
+		r.Status == http.StatusRequestTimeout || slices.Contains(transientCodes, r.Code)
 }
 
 // RefusalOf reads an error response.

@@ -13,7 +13,6 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
-	"slices"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -305,18 +304,15 @@ func Finalf(format string, args ...any) error { return finalError{fmt.Errorf(for
 // IsFinal reports whether an error is marked as final.
 func IsFinal(err error) bool { return errors.As(err, new(finalError)) }
 
-// passingCodes are S3's client errors that may pass. The customer can replace an expired token.
-var passingCodes = []string{"RequestTimeout", "BadDigest", "IncompleteBody", "ExpiredToken", "OperationAborted"}
-
 // refusalOf reads an error response. The error is final unless another try may succeed.
 func refusalOf(resp *http.Response) error {
 	err := bucket.RefusalOf(resp)
-	switch status := resp.StatusCode; {
+	switch {
 	case err.Code == "NoSuchUpload":
 		return ErrUploadGone
-	case status == http.StatusPreconditionFailed:
+	case err.Status == http.StatusPreconditionFailed:
 		return ErrChanged
-	case status >= http.StatusInternalServerError, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout, slices.Contains(passingCodes, err.Code):
+	case err.IsTransient():
 		return err
 	}
 	return finalError{err}

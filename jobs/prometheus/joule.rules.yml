@@ -107,7 +107,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Nomad schedules no job, requests don't get through a gateway, or no host takes work."
+          summary: "Nomad schedules no job, requests don't get through a gateway, no host takes work, or the bucket for volumes fails."
           action: "The label `probe` says which. `joule status` on that server shows the error."
 
       - alert: JouleNoGateway

@@ -238,7 +238,7 @@ func TestEveryAlarmRings(t *testing.T) {
 	d.neglect(&d.cfgs[0])
 	d.start(0)
 	d.wait(0)
-	d.rings(0, "backup_failed certificate_ends history_failed", 15*time.Minute, "BackupFails BackupOld CertificateEnds HistoryFails")
+	d.rings(0, "backup_failed certificate_ends history_failed volumes_probe_failed", 15*time.Minute, "BackupFails BackupOld CertificateEnds HistoryFails ProbeFails")
 
 	d.mustStop(0)
 	d.mustStop(2)
@@ -262,6 +262,14 @@ func (d *drill) neglect(cfg *Config) {
 		d.t.Fatal(err)
 	}
 	cfg.RaftCertFile, cfg.RaftKeyFile = cert.CertFile, cert.KeyFile
+
+	noBucket := httptest.NewServer(http.NotFoundHandler())
+	d.t.Cleanup(noBucket.Close)
+	keyFile := filepath.Join(d.dir, "volumes.key")
+	if err := os.WriteFile(keyFile, []byte("secret"), 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+	cfg.Volumes = &VolumesConfig{S3: S3Config{URL: noBucket.URL + "/volumes", AccessKey: "id", SecretKeyFile: keyFile}}
 }
 
 // checkMetricsAndPanels has promtool lint a real /metrics, and run each query of the Grafana dashboard on it.

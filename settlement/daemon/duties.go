@@ -118,7 +118,11 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	p.agent.SetSizes(scaler.Sized)
 	followKeys := func(ctx context.Context) { p.directory.FollowAPIKeys(ctx, p.nomad.WatchAPIKeys().Next) }
 	followRuns := func(ctx context.Context) { p.runs.Follow(ctx, p.nomad.state) }
-	return []func(context.Context){p.nomad.state.Run, p.openWitness, p.directory.Run, followKeys, followRuns, evictor.Observe, p.tenants.Watch, p.starts.Run, p.gpuRounds.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}, nil
+	loops := []func(context.Context){p.nomad.state.Run, p.openWitness, p.directory.Run, followKeys, followRuns, evictor.Observe, p.tenants.Watch, p.starts.Run, p.gpuRounds.Run, func(ctx context.Context) { loop.Run(ctx, duties...) }}
+	if p.volumes != nil {
+		loops = append(loops, p.volumes.Watch)
+	}
+	return loops, nil
 }
 
 func (p *parts) services() []*services.Service {

@@ -8,7 +8,7 @@ import (
 
 var (
 	descNomad        = desc("nomad_error", "1 if this server can't use Nomad, by reason: unreachable (or slower than a second), forbidden.", "why")
-	descProbe        = desc("probe_failing", "1 if a probe fails or has no recent result: nomad (it takes and schedules a job), gateways (each reaches its services), hosts (one takes work).", "probe")
+	descProbe        = desc("probe_failing", "1 if a probe fails or has no recent result: nomad (it takes and schedules a job), gateways (each reaches its services), hosts (one takes work), volumes (their bucket works).", "probe")
 	descUnplaced     = desc("nomad_unplaced_allocations", "Allocations that can't be placed; absent while Nomad doesn't report them.")
 	descStalled      = desc("nomad_starts_stalled", "1 if tasks have failed to start everywhere since the last one did; absent while Nomad doesn't report it.")
 	descUnreachable  = desc("server_unreachable_services", "Services that users can't reach, because no gateway is connected to this server.")
@@ -37,6 +37,7 @@ func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ..
 	gauge(descNomad, truth(f.NomadRefuses), "forbidden")
 	gauge(descProbe, truth(f.NomadFailsProbe), "nomad")
 	gauge(descProbe, truth(f.GatewayFailsProbe), "gateways")
+	gauge(descProbe, truth(f.VolumesFailProbe), "volumes")
 	if f.Unplaced != nil {
 		gauge(descUnplaced, float64(*f.Unplaced))
 	}

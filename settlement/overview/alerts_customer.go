@@ -87,6 +87,9 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 	if w.nomadErr != nil {
 		a.add("nomad_unreachable", warning, nil, nomadTrouble(w.nomadErr), "Running tasks continue, but new tasks may not start. Tell the operator if this persists.")
 	}
+	if o.volumesProbe() != nil {
+		a.add(codeVolumesFail, warning, nil, "The region's bucket is failing, so volumes, functions and the files of detached runs may not work.", "Tell the operator if this persists.")
+	}
 	pace := ""
 	if w.customer.CostNusdPerHour > 0 {
 		pace = "That costs " + dollars(w.customer.CostNusdPerHour) + " an hour."

@@ -26,6 +26,22 @@ func (o *Overview) nomadProbeAlert(a *alerts) {
 	}
 }
 
+const codeVolumesFail = "volumes_probe_failed"
+
+func (o *Overview) volumesProbe() error {
+	if o.src.VolumesProbe == nil {
+		return nil
+	}
+	return o.src.VolumesProbe()
+}
+
+func (o *Overview) volumesProbeAlert(a *alerts) {
+	if err := o.volumesProbe(); err != nil {
+		a.add(codeVolumesFail, critical, about("servers"), "Volumes fail their probe on "+o.src.Server+": "+phrase(err.Error())+".",
+			"Check the `volumes` block in its server.hcl, and that the key can write, read, list and delete in that bucket. Runs that wait for their files are billed.")
+	}
+}
+
 func (o *Overview) gatewayStatuses() []*joulev1.GatewayStatus {
 	if o.src.GatewayStatuses == nil {
 		return nil

@@ -19,6 +19,18 @@ func TestANomadThatAnswersButSchedulesNothingIsAProblem(t *testing.T) {
 	}
 }
 
+func TestAFailingBucketIsAProblem(t *testing.T) {
+	w := newWorld(t)
+	w.o.src.VolumesProbe = func() error { return errors.New("the key is refused") }
+	wantAlerts(t, must(w.o.OperatorAlerts(t.Context())), "CRITICAL volumes_probe_failed: Volumes fail their probe on s1: the key is refused.")
+	if got := severityOf(must(w.o.CustomerAlerts(t.Context(), "acme")), codeVolumesFail); got != "WARNING" {
+		t.Errorf("the customer gets %q, want a warning", got)
+	}
+	if !w.o.Figures(t.Context()).VolumesFailProbe {
+		t.Error("the metric doesn't show it")
+	}
+}
+
 func TestGatewaysProbes(t *testing.T) {
 	w := newWorld(t)
 	w.now = w.now.Add(time.Hour)

@@ -13,6 +13,7 @@ import (
 type Figures struct {
 	vitals.Report
 	NomadUnreachable, NomadRefuses bool
+	VolumesFailProbe               bool
 	NomadFailsProbe                bool
 	GatewayFailsProbe              bool           // any that is connected
 	Unplaced                       *int           // allocations that wait for a host; nil: Nomad doesn't say
@@ -35,6 +36,7 @@ type LedgerFigures struct {
 func (o *Overview) Figures(ctx context.Context) Figures {
 	ping, unplaced := o.askPing(), o.askUnplaced()
 	f := Figures{Report: o.src.Vitals(), Ledger: o.ledgerFigures(ctx), UnreachableServices: o.unreachableServices()}
+	f.VolumesFailProbe = o.volumesProbe() != nil
 	f.NomadFailsProbe, f.GatewayFailsProbe = o.nomadProbe() != nil, o.anyGatewayFailsProbe()
 	if _, err := ping(ctx); err != nil {
 		f.NomadRefuses = errors.Is(err, nomad.ErrForbidden)

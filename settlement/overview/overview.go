@@ -79,8 +79,9 @@ type Sources struct {
 
 	TenantAlerts func() []*joulev1.Alert // jobs that hold room without paying; may be nil
 
-	Stall      func() nomadstate.Stall // may be nil
-	NomadProbe func() error            // may be nil
+	Stall        func() nomadstate.Stall // may be nil
+	NomadProbe   func() error            // may be nil
+	VolumesProbe func() error            // may be nil
 
 	Now      func() time.Time
 	Vitals   func() vitals.Report

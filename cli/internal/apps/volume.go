@@ -81,6 +81,9 @@ func callVolumes[Req, Resp any](ctx context.Context, vs *volumes, method func(vo
 	ctx, cancel := context.WithTimeout(ctx, vs.in.Timeout)
 	defer cancel()
 	resp, err := method(vs.api, ctx, req)
+	if refused, is := errors.AsType[*client.Error](err); is && refused.Reason == joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE {
+		return nil, &frame.Fault{Cause: err, Hints: []string{"try again shortly; if this persists, the region's operator must fix it, and `joule status` shows what fails"}}
+	}
 	if err != nil {
 		return nil, vs.in.Explain(err)
 	}

@@ -214,7 +214,10 @@ func (v *Volume) Put(ctx context.Context, c *volume.Copy) error {
 	if err := v.Begin(ctx); err != nil {
 		return err
 	}
+	renewing, stopRenewing := context.WithCancel(ctx)
+	go v.renew(renewing, v.upload, v.Base.GetId())
 	err := v.putChanges(ctx, c)
+	stopRenewing()
 	if v.HasBegun() {
 		const closeTimeout = 5 * time.Second
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
@@ -222,6 +225,20 @@ func (v *Volume) Put(ctx context.Context, c *volume.Copy) error {
 		_ = v.Close(closing) // the servers drop an idle upload by themselves
 	}
 	return err
+}
+
+// renew keeps an upload and its base from expiring until ctx ends. Reading unchanged files makes no other step.
+func (v *Volume) renew(ctx context.Context, upload, base uint64) {
+	const every = 10 * time.Minute
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(every):
+		}
+		// If the upload has ended, the transfer's next step says so.
+		_, _ = v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_SIGN, Upload: upload, Snapshot: base})
+	}
 }
 
 func (v *Volume) putChanges(ctx context.Context, c *volume.Copy) error {

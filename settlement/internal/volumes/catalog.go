@@ -7,15 +7,12 @@ package volumes
 
 import (
 	"context"
+	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +29,6 @@ const (
 	catalogVersion  = 1
 	catalogBytesMax = 4 << 20 // for about 10,000 snapshots
 	conflictTries   = 20
-	failureTries    = 4
 )
 
 // Error is a refusal, or a failure of the bucket.
@@ -76,6 +72,7 @@ type Store struct {
 
 	guards  atomic.Pointer[bucket.Guards] // nil: the bucket hasn't passed its probe
 	probing singleflight.Group
+	health  atomic.Pointer[error]
 }
 
 // catalog lists a customer's volumes.
@@ -84,6 +81,7 @@ type catalog struct {
 	Namespace  string    `json:"namespace"`
 	LastNumber uint64    `json:"last_number"` // of volumes, uploads and snapshots, so that none is used twice
 	Volumes    []*record `json:"volumes"`
+	Write      string    `json:"write,omitempty"` // random, so that a server recognises a write whose answer was lost
 }
 
 // record is a volume.
@@ -174,52 +172,6 @@ func (s *Store) dataPrefix(owner string, r *record) string {
 	return fmt.Sprint(s.Prefix, "data/", owner, "/", r.ID, "/")
 }
 
-// call makes a request. A refusal with one of the expected statuses is returned as its status, without an error.
-func (s *Store) call(ctx context.Context, r bucket.Request, body []byte, read func(*http.Response) error, expected ...int) (status int, _ error) {
-	client, err := s.Client()
-	if err != nil {
-		return 0, refuse(unavailable, "the region's bucket for volumes: %v", err)
-	}
-	for try := 1; ; try++ { // S3's servers expect their internal errors to be retried
-		err = client.Call(ctx, r, body, read)
-		refusal, is := errors.AsType[*bucket.Refusal](err)
-		if !is || refusal.Status < http.StatusInternalServerError || try == failureTries {
-			break
-		}
-		pause(ctx, try)
-	}
-	refusal, isRefusal := errors.AsType[*bucket.Refusal](err)
-	lacksBucket := isRefusal && refusal.Status == http.StatusNotFound && refusal.Code != "NoSuchKey"
-	if isRefusal && !lacksBucket && slices.Contains(expected, refusal.Status) {
-		return refusal.Status, nil
-	}
-	if err != nil && !errors.As(err, new(*Error)) {
-		err = refuse(unavailable, "the region's bucket for volumes: %v", err)
-	}
-	return 0, err
-}
-
-// list visits the objects below a prefix, without it in their keys.
-func (s *Store) list(ctx context.Context, prefix string, visit func(bucket.Object) error) error {
-	query := url.Values{"list-type": {"2"}, "prefix": {prefix}}
-	for {
-		var page bucket.Listing
-		_, err := s.call(ctx, bucket.Request{Method: http.MethodGet, Query: query}, nil, func(resp *http.Response) (err error) {
-			page, err = bucket.ReadListing(resp.Body)
-			return err
-		})
-		for i := 0; err == nil && i < len(page.Contents); i++ {
-			o := page.Contents[i]
-			o.Key = strings.TrimPrefix(o.Key, prefix)
-			err = visit(o)
-		}
-		if err != nil || !page.IsTruncated {
-			return err
-		}
-		query.Set("continuation-token", page.NextContinuationToken)
-	}
-}
-
 // load returns a catalog, and the condition under which it may be replaced.
 func (s *Store) load(ctx context.Context, owner string) (*catalog, map[string]string, error) {
 	c, condition := &catalog{Version: catalogVersion}, map[string]string{"if-none-match": "*"}
@@ -238,16 +190,20 @@ func (s *Store) update(ctx context.Context, owner string, change func(*catalog) 
 	if err := s.probeConditions(ctx); err != nil {
 		return err
 	}
+	ctx, cancel := withTimeToAnswer(ctx)
+	defer cancel()
 	lock, _ := s.locks.LoadOrStore(owner, semaphore.NewWeighted(1))
 	if err := lock.(*semaphore.Weighted).Acquire(ctx, 1); err != nil {
-		return refuse(unavailable, "the region's bucket for volumes is too slow: %v", err)
+		return bucketFault(err)
 	}
 	defer lock.(*semaphore.Weighted).Release(1)
+	write := rand.Text()
 	for try := 1; try <= conflictTries; try++ {
 		c, condition, err := s.load(ctx, owner)
-		if err != nil {
+		if err != nil || c.Write == write {
 			return err
 		}
+		c.Write = write
 		before, _ := json.Marshal(c) // plain fields can't fail
 		volumes := len(c.Volumes)
 		if err := change(c); err != nil {
@@ -265,19 +221,11 @@ func (s *Store) update(ctx context.Context, owner string, change func(*catalog) 
 			return refuse(insufficient, "the customer has too many volumes and snapshots: remove some")
 		}
 		request := bucket.Request{Method: http.MethodPut, Object: s.catalogsPrefix() + owner, Headers: condition}
-		status, err := s.call(ctx, request, after, nil, http.StatusPreconditionFailed, http.StatusConflict, http.StatusTooManyRequests)
+		status, err := s.call(ctx, request, after, nil, http.StatusPreconditionFailed, http.StatusConflict)
 		if status == 0 {
 			return err
 		}
 		pause(ctx, try)
 	}
 	return refuse(unavailable, "the customer's volumes change too often")
-}
-
-// pause waits for a random time that grows with the tries.
-func pause(ctx context.Context, try int) {
-	select {
-	case <-time.After(rand.N(time.Duration(try) * 20 * time.Millisecond)):
-	case <-ctx.Done():
-	}
 }

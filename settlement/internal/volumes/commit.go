@@ -85,6 +85,9 @@ func (st *step) check(ctx context.Context, c *catalog, isSalvaged bool) (commitm
 	if done := st.committed(r); done != nil {
 		return commitment{step: st, snapshot: done}, nil
 	}
+	if err := st.checkSolvent(ctx); err != nil {
+		return commitment{}, err
+	}
 	summary, arrived, err := st.inspect(ctx, r)
 	if err != nil {
 		return commitment{}, err
@@ -190,7 +193,11 @@ func (r *record) finish(u *upload, arrived map[volume.Object]bool) {
 
 func (s *Store) summary(ctx context.Context, manifest string) (summary volume.Summary, _ error) {
 	_, err := s.call(ctx, bucket.Request{Method: http.MethodGet, Object: manifest}, nil, func(resp *http.Response) (err error) {
-		summary, err = volume.ReadSummary(resp.Body)
+		body := &checkedBody{Reader: resp.Body}
+		summary, err = volume.ReadSummary(body)
+		if body.err != nil {
+			return body.err
+		}
 		if errors.Is(err, volume.ErrDamaged) {
 			return refuse(invalid, "%v", err)
 		}

@@ -1,11 +1,15 @@
 package volumes
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
 )
 
 func TestARollbackOnlyAddsASnapshot(t *testing.T) {
@@ -39,6 +43,49 @@ func TestARunsVolumeExpiresOnlyAfterTheRunHasEnded(t *testing.T) {
 			if _, err := w.get("run.1.out", 0); (err == nil) != stays {
 				w.t.Errorf("%v after the run's end: got %v", after, err)
 			}
+		})
+	}
+}
+
+// A host's snapshot has replaced the put's base, which would expire while the files are read.
+func TestASlowPutKeepsItsUploadAndItsBase(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		w.Keep = time.Hour
+		w.put("data", files{"a": "1"})
+		host := w.as(acme, w.task("attic", "data:/d"), "data")
+		testkit.NoError(w.t, w.write(host, files{"b": "2"}))
+		testkit.NoError(w.t, host.Close(w.t.Context()))
+
+		content := files{"a": "1", "c": "3"}
+		readSlowly := func(string) bool {
+			w.cleanUpAfter(2*time.Hour + time.Minute)
+			return false
+		}
+		testkit.NoError(w.t, w.as(acme, nil, "data").Put(w.t.Context(), &volume.Copy{Dir: w.dirWith(content), Skip: readSlowly}))
+		w.has("data", 0, content)
+	})
+}
+
+func TestACustomerWhoseMoneyEndsDuringAPutStoresNothing(t *testing.T) {
+	for action, maySend := range map[joulev1.VolumeAction]bool{joulev1.VolumeAction_VOLUME_ACTION_SIGN: false, joulev1.VolumeAction_VOLUME_ACTION_COMMIT: true} {
+		inVirtualTime(t, func(w *world) {
+			w.put("data", files{"a": "1"})
+			w.sent.Store(0)
+			v := w.as(acme, nil, "data")
+			step := v.Step
+			v.Step = func(ctx context.Context, s *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
+				if s.Action == action {
+					w.Solvent = func(context.Context, ledger.Customer) (bool, error) { return false, nil }
+				}
+				return step(ctx, s)
+			}
+			testkit.NoError(w.t, v.Begin(w.t.Context()))
+			w.refuses(v.Upload(w.t.Context(), sending(w.dirWith(files{"a": "2"}))), "without money")
+			if sent := w.sent.Load(); sent > 0 && !maySend {
+				w.t.Errorf("%d bytes were stored without money", sent)
+			}
+			w.has("data", 0, files{"a": "1"})
+			testkit.NoError(w.t, w.write(w.as(acme, w.task("attic", "data:/d"), "data"), files{"a": "a task still saves"}))
 		})
 	}
 }

@@ -47,18 +47,20 @@ func (s *Store) probe(ctx context.Context) error {
 		defer cancel()
 		return nil, s.chooseGuards(ctx)
 	})
+	waiting, cancel := withTimeToAnswer(ctx)
+	defer cancel()
 	var err error
 	select {
 	case result := <-outcome:
 		err = result.Err
-	case <-ctx.Done():
-		err = ctx.Err()
+	case <-waiting.Done():
+		err = waiting.Err()
 	}
 	if errors.Is(err, bucket.ErrUnsafe) {
 		return refuse(closed, "the region's operator must fix or replace its bucket for volumes: %v", err)
 	}
 	if err != nil {
-		return refuse(unavailable, "the region's bucket for volumes: %v", err)
+		return bucketFault(err)
 	}
 	return nil
 }

@@ -242,6 +242,10 @@ func (st *step) checkMayWrite(ctx context.Context) error {
 	if st.task != nil && !st.mount().IsSaved() {
 		return refuse(forbidden, "the job may only read volume %q", st.Volume)
 	}
+	return st.checkSolvent(ctx)
+}
+
+func (st *step) checkSolvent(ctx context.Context) error {
 	if st.task != nil { // a task that has spent the last of the money still saves its work
 		return nil
 	}
@@ -300,18 +304,22 @@ func (st *step) sign(ctx context.Context) error {
 	}
 	client, err := st.store.Client()
 	if err != nil {
-		return refuse(unavailable, "the region's bucket for volumes: %v", err)
+		return bucketFault(err)
 	}
 	isPut := func(r *joulev1.BucketRequest) bool {
 		return r.Operation == joulev1.BucketOperation_BUCKET_OPERATION_PUT
 	}
-	hasPut := slices.ContainsFunc(st.Requests, isPut)
-	if hasPut {
+	isWrite := st.Upload != 0 && len(st.Requests) == 0 || slices.ContainsFunc(st.Requests, isPut)
+	if isWrite {
+		if err := st.checkSolvent(ctx); err != nil {
+			return err
+		}
 		if err := st.checkUploadsAreSafe(ctx); err != nil {
 			return err
 		}
 	}
-	return st.run(ctx, hasPut, func(c *catalog, r *record) error {
+	return st.run(ctx, isWrite, func(c *catalog, r *record) error {
+		st.renew(r)
 		st.result.Signed = &joulev1.SignBucketRequestsResponse{CaPem: client.Key.CA}
 		for _, wanted := range st.Requests {
 			request, err := st.allow(c, r, wanted)
@@ -324,6 +332,17 @@ func (st *step) sign(ctx context.Context) error {
 		}
 		return nil
 	})
+}
+
+// renew keeps a customer's upload and its base from expiring, if the step names them.
+func (st *step) renew(r *record) {
+	u, err := st.ownUpload(r, st.Upload)
+	if err != nil || st.task != nil {
+		return
+	}
+	u.Active = time.Now()
+	base, _ := r.snapshot(st.Snapshot) // the commit refuses one that is gone
+	markUsed(base)
 }
 
 // allow builds a request. The signature of a PUT covers the object's length and MD5, and the length counts against the quota.

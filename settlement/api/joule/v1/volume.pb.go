@@ -27,7 +27,7 @@ const (
 	VolumeAction_VOLUME_ACTION_UNSPECIFIED VolumeAction = 0
 	VolumeAction_VOLUME_ACTION_READ        VolumeAction = 1 // choose a snapshot, which postpones its expiry
 	VolumeAction_VOLUME_ACTION_WRITE       VolumeAction = 2 // begin an upload; a task becomes the volume's only writer
-	VolumeAction_VOLUME_ACTION_SIGN        VolumeAction = 3 // presign GET and PUT requests
+	VolumeAction_VOLUME_ACTION_SIGN        VolumeAction = 3 // presign GET and PUT requests; without any, keep a customer's upload and its base snapshot
 	VolumeAction_VOLUME_ACTION_COMMIT      VolumeAction = 4 // make the upload a snapshot
 	VolumeAction_VOLUME_ACTION_CLOSE       VolumeAction = 5 // drop the upload; a task stops being the writer
 	VolumeAction_VOLUME_ACTION_COMMIT_ALL  VolumeAction = 6 // carry out all of a task's commits, or none
