@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -163,6 +164,30 @@ func TestTasksAndServersOfRelease06StillSave(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The init of release 0.6 can't take archives and volumes in one pause.
+// A command that resumes can repeat a step, but it never makes up for a missing one.
+func TestR1_ACheckpointOfRelease06IsNeverAheadOfItsVolumes(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.hasOlderInit = true
+		s.useOwnBucket()
+		for step := range s.steps {
+			s.steps[step] = append(s.steps[step], operation{"overwrite", "data/progress", fmt.Sprint(step)})
+		}
+		task := s.startTask()
+		for saved := 0; saved < len(s.steps)/2; {
+			if <-task.messages != archiveArrived {
+				continue
+			}
+			stored := s.stored(false)
+			saved, _ = strconv.Atoi(stored[s.stepFile]) // 0 before the first save
+			inVolume, _ := strconv.Atoi(stored["data/progress"])
+			if inVolume < saved {
+				s.t.Fatalf("the checkpoint has step %d, but the volume only step %d", saved, inVolume)
+			}
+		}
+	})
 }
 
 // A hostd of release 0.6 forgets at a restart that it has released its volume.
