@@ -26,10 +26,29 @@ func (*runServer) ListRuns(context.Context, *joulev1.ListRunsRequest) (*joulev1.
 	return &joulev1.ListRunsResponse{Runs: []*joulev1.Run{{Name: "train", Image: "torch", State: joulev1.RunWaiting}, {Name: "train", State: joulev1.RunFailed, EndedUnixMs: 1}}}, nil
 }
 
-func (s *runServer) joule(t *testing.T, args ...string) string {
+// quotingServer has no offers, but lets a run go on.
+type quotingServer struct{ logServer }
+
+func (quotingServer) EstimateJob(context.Context, *joulev1.EstimateJobRequest) (*joulev1.EstimateJobResponse, error) {
+	return &joulev1.EstimateJobResponse{}, nil
+}
+
+// serveRegion starts a server and a Nomad at one address, with one customer.
+func serveRegion(t *testing.T, mux *http.ServeMux) (addr string) {
 	newScript(t) // for a clean environment
+	mux.Handle(joulev1connect.NewSettlementServiceHandler(quotingServer{}))
+	server := httptest.NewUnstartedServer(mux)
+	server.Config.Protocols = new(http.Protocols)
+	server.Config.Protocols.SetHTTP1(true)
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	t.Cleanup(server.Close)
+	t.Setenv("NOMAD_ADDR", server.URL)
+	return server.URL
+}
+
+func (s *runServer) joule(t *testing.T, args ...string) string {
 	mux := http.NewServeMux()
-	mux.Handle(joulev1connect.NewSettlementServiceHandler(logServer{}))
 	mux.Handle(joulev1connect.NewRunServiceHandler(s))
 	mux.HandleFunc("GET /v1/jobs", func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("X-Nomad-Index", "1")
@@ -40,15 +59,8 @@ func (s *runServer) joule(t *testing.T, args ...string) string {
 		s.stopped.Store(true)
 		_, _ = io.WriteString(w, "{}")
 	})
-	server := httptest.NewUnstartedServer(mux)
-	server.Config.Protocols = new(http.Protocols)
-	server.Config.Protocols.SetHTTP1(true)
-	server.Config.Protocols.SetUnencryptedHTTP2(true)
-	server.Start()
-	defer server.Close()
-	t.Setenv("NOMAD_ADDR", server.URL)
 	var out strings.Builder
-	command.Main(t.Context(), command.Deps{Out: &out, Err: &out}, append([]string{"joule", "--addr", server.URL}, args...))
+	command.Main(t.Context(), command.Deps{Out: &out, Err: &out}, append([]string{"joule", "--addr", serveRegion(t, mux)}, args...))
 	return out.String()
 }
 
