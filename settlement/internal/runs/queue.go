@@ -80,23 +80,27 @@ func (r *Records) keepWriters(jobs []*api.JobListStub) []*api.JobListStub {
 	})
 }
 
-// queueAdvice names the run that a queued run waits for: a writer of one of its volumes, or else the first that waits for one.
-func queueAdvice(run *joulev1.Run, writers []*api.JobListStub) string {
+// detailInQueue adds to a queued run's detail the run that it waits for: a writer of one of its volumes, or else the first
+// that waits for one. Every writer passes through the queue, so a run with none ahead of it gets no detail.
+func detailInQueue(run *joulev1.Run, writers []*api.JobListStub) string {
 	own := slices.IndexFunc(writers, func(job *api.JobListStub) bool { return job.ID == run.Name && job.Meta[nomad.RunMeta] == run.Id })
-	if own < 0 || !isQueued(writers[own]) {
-		return ""
+	if own < 0 {
+		return run.Detail
 	}
 	names, ahead := writtenVolumes(writers[own].Meta), ""
+	if run.Detail != runjudge.QueueReason(strings.Join(names, ", ")) {
+		return run.Detail
+	}
 	for i, job := range writers {
 		isAhead := !isQueued(job) || i < own && ahead == ""
 		if isAhead && slices.ContainsFunc(writtenVolumes(job.Meta), func(name string) bool { return slices.Contains(names, name) }) {
 			ahead = job.ID
 		}
 	}
-	if ahead == "" {
+	if ahead == "" || !isQueued(writers[own]) {
 		return ""
 	}
-	return fmt.Sprintf(". It waits for %s, which keeps its turn even without a host: see `joule runs %[1]s`, or end it with `joule stop %[1]s`", ahead)
+	return run.Detail + fmt.Sprintf(". It waits for %s, which keeps its turn even without a host: see `joule runs %[1]s`, or end it with `joule stop %[1]s`", ahead)
 }
 
 // nextWriters returns the queued runs whose turn has come. A list of jobs that has a run also has every run ahead of it,

@@ -80,7 +80,7 @@ func (r *Records) List(ctx context.Context, namespace string, req *joulev1.ListR
 	out.Runs, err = r.read(ctx, entries, req.WithJob)
 	writers := r.keepWriters(jobs)
 	for _, run := range out.Runs {
-		run.Detail += queueAdvice(run, writers) // not in the record, because it changes with other runs
+		run.Detail = detailInQueue(run, writers) // not in the record, because it changes with other runs
 	}
 	return out, err
 }

@@ -54,6 +54,10 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
+func inVirtualTime(t *testing.T, test func(*testing.T, *world)) {
+	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t)) })
+}
+
 func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -162,8 +166,7 @@ func (w *world) wantQueued(name, volumes, ahead string) {
 var interrupted = &api.TaskEvent{Type: api.TaskTerminated, Message: "the host restarted (code: interrupted)"}
 
 func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inVirtualTime(t, func(_ *testing.T, w *world) {
 		w.submit("first", "x:/x")
 		w.submit("xy", "x:/x,y:/y")
 		w.submit("yx", "y:/y,x:/x")
@@ -189,6 +192,18 @@ func TestR4_WritersOfAVolumeTakeTurns(t *testing.T) {
 		w.submit("xy", "x:/x,y:/y")
 		w.wantPlaceable("when an ended run is repeated", "y")
 	})
+}
+
+func TestR4_ASoleWriterIsNotToldOfAQueue(t *testing.T) {
+	w := newWorld(t)
+	w.unplaced = runjudge.QueuedTarget + " = x" // Nomad keeps the reason of the first evaluation
+	w.submit("j", "x:/x")
+	for _, when := range []string{"before its turn", "in its turn"} {
+		if got := w.run("j").Detail; got != "" {
+			t.Errorf("%s: got %q", when, got)
+		}
+		w.wantPlaceable(when, "j")
+	}
 }
 
 func TestR4_AWaitingRunSaysWhatHelps(t *testing.T) {
@@ -224,8 +239,8 @@ func TestR5_NotificationsFollowTheRecords(t *testing.T) {
 }
 
 func TestAHostsReportsAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, opened := newWorld(t), time.Now()
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		opened := time.Now()
 		w.submit("j", "")
 		w.end("j", interrupted)
 		w.end("j", exited(123))
@@ -283,8 +298,7 @@ func TestR4_AHungHostDoesNotBlockTheQueue(t *testing.T) {
 }
 
 func TestR4_AnOldJobWithoutARecordStaysDead(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inVirtualTime(t, func(t *testing.T, w *world) {
 		w.submit("recorded", "")
 		w.wantPlaceable("at first", "recorded")
 		w.submit("old", "")
