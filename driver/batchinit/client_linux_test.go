@@ -2,6 +2,7 @@ package batchinit
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,6 +64,18 @@ func TestATaskWhoseClientHasAllFilesNeedsNoHostd(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestR3_AResumableTaskLogsNoLoss(t *testing.T) {
+	for messages, want := range map[string]string{Failed: "incomplete", Resumable + "\n" + Failed: "all its files are saved"} {
+		pipe := t.TempDir() + "/control"
+		control := testkit.Must(listen(pipe, nil))
+		testkit.WriteFile(t, pipe, messages+"\n")
+		<-control.failed
+		if got := control.notStoredError(0).Error(); !strings.Contains(got, want) {
+			t.Errorf("after %q: got %q", messages, got)
+		}
+	}
 }
 
 func TestR4_ATaskThatNeedsNoFilesStartsWithoutItsClient(t *testing.T) {

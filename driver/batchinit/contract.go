@@ -47,6 +47,7 @@ const (
 	Loaded    = "loaded"     // hostd's Start
 	Stored    = "stored"     // hostd's Release
 	Failed    = "failed"     // in place of Loaded or Stored: the task ends with ExitIncomplete
+	Resumable = "resumable"  // before Failed: the checkpoint has all files. Release 0.6 refuses it
 )
 
 // The verbs of hosts with driver.joule.saves_out.

@@ -17,7 +17,7 @@ const (
 	stdinPipe   = "/dev/shm/.joule-stdin"
 )
 
-// The messages on controlPipe besides the verbs Start, Release, Say, Loaded, Stored, Failed, WantInput and NotFetched.
+// The messages on controlPipe besides the verbs Start, Release, Say, Loaded, Stored, Failed, Resumable, WantInput and NotFetched.
 const (
 	stdinEnded = "stdin-ended"
 	progress   = "progress" // a transfer has moved bytes
@@ -40,7 +40,7 @@ func openPipe(path string, flag int) (*os.File, error) {
 }
 
 // listener has a channel for each control message that the init waits for.
-type listener struct{ start, release, loaded, stored, failed, wantInput, notFetched, progress chan struct{} }
+type listener struct{ start, release, loaded, stored, failed, resumable, wantInput, notFetched, progress chan struct{} }
 
 // listen reads the control pipe for as long as the process lives.
 func listen(path string, endStdin func()) (*listener, error) {
@@ -51,7 +51,7 @@ func listen(path string, endStdin func()) (*listener, error) {
 	l := &listener{}
 	channels := map[string]chan struct{}{}
 	for message, c := range map[string]*chan struct{}{Start: &l.start, Release: &l.release, Loaded: &l.loaded, Stored: &l.stored, Failed: &l.failed,
-		WantInput: &l.wantInput, NotFetched: &l.notFetched, progress: &l.progress} {
+		Resumable: &l.resumable, WantInput: &l.wantInput, NotFetched: &l.notFetched, progress: &l.progress} {
 		*c = make(chan struct{}, 1)
 		channels[message] = *c
 	}

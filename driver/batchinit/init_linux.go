@@ -83,10 +83,19 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 		err = errors.Join(err, taskFiles().awaitRelease(control))
 	}
 	if c.StoresInBucket() && !taskFiles().awaitStored(c, control) {
-		err = errors.Join(err, fmt.Errorf("the command ended with exit code %d, but its files in the bucket are incomplete", exit))
+		err = errors.Join(err, control.notStoredError(exit))
 		exit = ExitIncomplete
 	}
 	return exit, err
+}
+
+// notStoredError is the log's last line for a task without results. Even a resumable task ends with ExitIncomplete,
+// because that code lets its successor start.
+func (l *listener) notStoredError(exit int) error {
+	if len(l.resumable) > 0 {
+		return errors.New("the task was stopped, and all its files are saved with the checkpoint")
+	}
+	return fmt.Errorf("the command ended with exit code %d, but its files in the bucket are incomplete", exit)
 }
 
 // runCommand runs the command, with a guard if the task has a checkpoint.

@@ -39,7 +39,7 @@ func serveRun(verb, argument string) error {
 	defer func() { _ = control.Close() }()
 	reporter := &progressReporter{control: control}
 	switch verb {
-	case Start, Release, Loaded, Stored, Failed, WantInput, NotFetched:
+	case Start, Release, Loaded, Stored, Failed, Resumable, WantInput, NotFetched:
 		_, err = fmt.Fprintln(control, verb)
 	case Say:
 		_, err = fmt.Fprintf(control, "%s %.900s\n", Say, strings.Join(strings.Fields(argument), " ")) // one atomic write

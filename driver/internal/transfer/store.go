@@ -62,6 +62,9 @@ func (r *Run) store(ctx context.Context) error {
 	if err == nil && isDelivered || hasMovedWhole {
 		r.reporter.complete(ctx, ended)
 	}
+	if err != nil && hasMovedWhole {
+		_, _ = r.ask(ctx, batchinit.Resumable, "") // it only chooses a line of the log
+	}
 	return err
 }
 

@@ -78,6 +78,9 @@ func TestR3_AMovedTaskReportsALossOnlyIfItHasOne(t *testing.T) {
 			if got := w.report.Load(); got.Complete != hasCheckpoint {
 				w.t.Errorf("with a checkpoint: %v; got %v", hasCheckpoint, got)
 			}
+			if slices.Contains(w.said, batchinit.Resumable+" ") != hasCheckpoint || w.said[len(w.said)-1] != batchinit.Failed+" " {
+				w.t.Errorf("with a checkpoint: %v; said %q", hasCheckpoint, w.said)
+			}
 		})
 	}
 }

@@ -378,6 +378,7 @@ func (t *simTask) serve(verb, argument string, in io.Reader, out io.Writer) (err
 		signal(t.loaded, struct{}{})
 	case batchinit.Stored:
 		t.end(t.exit)
+	case batchinit.Resumable:
 	case batchinit.Failed:
 		t.end(batchinit.ExitIncomplete)
 	default:
