@@ -81,12 +81,22 @@ type Listing struct {
 	Contents              []Object
 	IsTruncated           bool
 	NextContinuationToken string
+	EncodingType          string
 }
 
 // ReadListing reads the answer to ListObjectsV2.
-func ReadListing(body io.Reader) (page Listing, _ error) {
+func ReadListing(body io.Reader) (page Listing, err error) {
 	if err := xml.NewDecoder(io.LimitReader(body, listingBytesMax)).Decode(&page); err != nil {
 		return page, fmt.Errorf("read the bucket's listing: %w", err)
+	}
+	if page.EncodingType != "url" {
+		return page, nil
+	}
+	for i, o := range page.Contents {
+		page.Contents[i].Key, err = url.QueryUnescape(o.Key)
+		if err != nil {
+			return page, fmt.Errorf("read the bucket's listing: %w", err)
+		}
 	}
 	return page, nil
 }

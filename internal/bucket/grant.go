@@ -72,7 +72,7 @@ func (g *Grant) Sign(key *Key, wanted *joulev1.BucketRequest, now time.Time) (*j
 	var err error
 	switch wanted.Operation {
 	case joulev1.BucketOperation_BUCKET_OPERATION_LIST, joulev1.BucketOperation_BUCKET_OPERATION_GET:
-		r, err = readRequest(at, wanted)
+		r, err = g.readRequest(at, wanted)
 	default:
 		r, err = g.writeRequest(at, wanted)
 	}
@@ -101,7 +101,7 @@ func (g *Grant) guard(r Request, at Location, isWritten bool) (Request, error) {
 	return guards.Add(r), nil
 }
 
-func readRequest(at Location, wanted *joulev1.BucketRequest) (Request, error) {
+func (g *Grant) readRequest(at Location, wanted *joulev1.BucketRequest) (Request, error) {
 	isGet := wanted.Operation == joulev1.BucketOperation_BUCKET_OPERATION_GET
 	if wanted.Area == SavedOut || wanted.Area == Out && isGet && wanted.Name != UnfinishedFile {
 		return Request{}, errors.New("can't be read")
@@ -118,6 +118,9 @@ func readRequest(at Location, wanted *joulev1.BucketRequest) (Request, error) {
 	}
 	if wanted.Area == Out {
 		query.Set("prefix", at.Prefix+markerPrefix)
+	}
+	if wanted.Area == In && g.SendsGuards { // XML can't hold control characters, but older hosts don't decode keys
+		query.Set("encoding-type", "url")
 	}
 	if wanted.ContinuationToken != "" {
 		query.Set("continuation-token", wanted.ContinuationToken)

@@ -89,6 +89,10 @@ func (c *client) listPage(ctx context.Context, area, token string) (page bucket.
 				return presigned.Finalf("the bucket lists %.100q with %d bytes: want a key below %q, and at most %d GiB", o.Key, o.Size, prefix, dirstream.MaxBytes>>30)
 			}
 			page.Contents[i].Key = name
+			// SeaweedFS's token is the last key, unencoded. With a replaced character, the next page would skip objects.
+			if i == len(page.Contents)-1 && page.IsTruncated && notInXML.MatchString(name) && strings.Contains(page.NextContinuationToken, "\uFFFD") {
+				return presigned.Finalf("the bucket can't list the objects after %.100q: rename that object without control characters", name)
+			}
 		}
 		return nil
 	}})
