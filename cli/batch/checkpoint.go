@@ -59,7 +59,7 @@ func (a *attempt) saveCheckpoint(ctx context.Context, request batchinit.SaveRequ
 		Read:     a.read,
 		StoreOut: func(_ string, archive io.Reader) error { return writeArchive(fresh, archive) },
 		StoreCheckpoint: func(archive io.Reader) error {
-			got, err := dirstream.Unpack(archive, dir, dirstream.InnerLinks)
+			got, err := dirstream.UnpackFromTask(archive, dir, a.spec.checkpointDir().name)
 			if err != nil {
 				return err
 			}

@@ -49,7 +49,7 @@ func unpackNew(archive io.Reader, dir string) error {
 	if err := os.Mkdir(dir, 0o777); err != nil {
 		return err
 	}
-	_, err := dirstream.Unpack(archive, dir, dirstream.InnerLinks)
+	_, err := dirstream.UnpackFromTask(archive, dir, filepath.Base(dir))
 	return err
 }
 

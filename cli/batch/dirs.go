@@ -11,6 +11,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
@@ -129,7 +130,7 @@ func (a *attempt) withProgress(what string, r io.Reader) io.Reader {
 }
 
 func (a *attempt) unpackOut(archive io.Reader) (dirstream.Unpacked, error) {
-	return dirstream.Unpack(a.withProgress("fetching --out", archive), a.spec.Out, dirstream.InnerLinks)
+	return dirstream.UnpackFromTask(a.withProgress("fetching --out", archive), a.spec.Out, bucket.Out)
 }
 
 // fetchOut copies the task's results here, and returns the names that it refused to make. It removes the files

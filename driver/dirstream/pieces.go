@@ -14,6 +14,9 @@ import (
 // A stream of pieces fills a directory bit by bit. Unlike an archive, it can go on in the middle of a file, and
 // writing a piece twice does no harm.
 
+// The offsets of the pieces that AskForLinks writes.
+const linksOffset, notLinkOffset = -1, -2
+
 // pieceHeader comes before a piece's name and data.
 type pieceHeader struct {
 	NameBytes         uint16
@@ -33,6 +36,16 @@ func WritePiece(w io.Writer, name string, offset int64, data []byte) error {
 	return err
 }
 
+// AskForLinks makes the receiver call filetree.RestoreLinks, for all files but notLinks. Release 0.6 ignores these pieces.
+func AskForLinks(w io.Writer, notLinks []string) error {
+	for _, name := range notLinks {
+		if err := WritePiece(w, name, notLinkOffset, nil); err != nil {
+			return err
+		}
+	}
+	return WritePiece(w, "./", linksOffset, nil)
+}
+
 // UnpackPieces writes a stream of pieces into dir, and never outside it.
 func UnpackPieces(r io.Reader, dir string) error {
 	root, err := os.OpenRoot(dir)
@@ -40,6 +53,7 @@ func UnpackPieces(r io.Reader, dir string) error {
 		return err
 	}
 	defer func() { _ = root.Close() }()
+	var notLinks []string
 	for {
 		var h pieceHeader
 		err := binary.Read(r, binary.BigEndian, &h)
@@ -49,21 +63,25 @@ func UnpackPieces(r io.Reader, dir string) error {
 		if err != nil {
 			return err
 		}
-		if err := unpackPiece(r, root, h); err != nil {
+		if err := unpackPiece(r, root, h, &notLinks); err != nil {
 			return err
 		}
 	}
 }
 
-func unpackPiece(r io.Reader, root *os.Root, h pieceHeader) error {
+func unpackPiece(r io.Reader, root *os.Root, h pieceHeader, notLinks *[]string) error {
 	nameBytes := make([]byte, h.NameBytes)
 	if _, err := io.ReadFull(r, nameBytes); err != nil {
 		return err
 	}
-	if h.Offset == filetree.LinksOffset {
-		return filetree.RestoreLinks(root)
-	}
 	name := string(nameBytes)
+	switch h.Offset {
+	case notLinkOffset:
+		*notLinks = append(*notLinks, name)
+		return nil
+	case linksOffset:
+		return filetree.RestoreLinks(root, filetree.OneOf(*notLinks))
+	}
 	if err := root.MkdirAll(path.Dir(name), 0o777); err != nil {
 		return err
 	}

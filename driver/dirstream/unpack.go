@@ -35,7 +35,14 @@ type Unpacked struct {
 
 // Unpack reads one stream into dir, and doesn't wait for r to end after it. It replaces files of
 // the same name, but only once the stream is whole. It never writes outside dir.
-func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
+func Unpack(r io.Reader, dir string, links Links) (Unpacked, error) { return unpack(r, dir, links, "") }
+
+// UnpackFromTask is Unpack with InnerLinks for a task's directory /top. Absolute links into that directory become relative.
+func UnpackFromTask(r io.Reader, dir, top string) (Unpacked, error) {
+	return unpack(r, dir, InnerLinks, top)
+}
+
+func unpack(r io.Reader, dir string, links Links, top string) (got Unpacked, err error) {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return got, err
@@ -52,7 +59,7 @@ func Unpack(r io.Reader, dir string, links Links) (got Unpacked, err error) {
 	}
 	defer func() { _ = stage.Close() }()
 	dirTimes := map[string]time.Time{}
-	if got, err = extract(r, stage, links, dirTimes); err != nil {
+	if got, err = extract(r, stage, links, top, dirTimes); err != nil {
 		return got, markDamage(err)
 	}
 	if err := install(root, stageName, &got, links); err != nil {
@@ -101,7 +108,7 @@ func markDamage(err error) error {
 	return DamageError{err}
 }
 
-func extract(r io.Reader, into *os.Root, links Links, dirTimes map[string]time.Time) (got Unpacked, err error) {
+func extract(r io.Reader, into *os.Root, links Links, top string, dirTimes map[string]time.Time) (got Unpacked, err error) {
 	zipped, err := gzip.NewReader(r)
 	if err != nil {
 		return got, err
@@ -120,6 +127,7 @@ func extract(r io.Reader, into *os.Root, links Links, dirTimes map[string]time.T
 			return got, fmt.Errorf("%.200q is no name inside the directory", h.Name)
 		}
 		h.Name = path.Clean(toSlash(h.Name))
+		h.Linkname = filetree.RelativeLink(top, h.Name, h.Linkname)
 		if err := q.add(h.Size); err != nil {
 			return got, err
 		}

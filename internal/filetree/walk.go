@@ -5,6 +5,7 @@ package filetree
 import (
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -61,6 +62,19 @@ func OneOf(names []string) func(name string) bool {
 		_, isListed := slices.BinarySearch(sorted, name)
 		return isListed
 	}
+}
+
+// RelativeLink returns the target that a link needs outside its task, where its tree was the directory /top. It changes
+// only an absolute target in that directory. top is "" if the directory is unknown.
+func RelativeLink(top, name, target string) string {
+	if !strings.HasPrefix(path.Clean(target)+"/", "/"+top+"/") || top == "" || slices.Contains(strings.Split(target, "/"), "..") {
+		return target
+	}
+	relative, err := filepath.Rel(path.Join("/", top, path.Dir(name)), path.Clean(target))
+	if err != nil {
+		return target
+	}
+	return filepath.ToSlash(relative)
 }
 
 // IsInner reports whether a link stays inside its tree, if the directories above it are real ones. Its target may climb

@@ -99,6 +99,9 @@ func (r *restore) choose(m *Manifest) (refused []string, _ error) {
 	for _, e := range m.Entries {
 		name, isBelow := strings.CutPrefix(e.Name, r.Under+"/")
 		e.Name = name
+		if !r.IsOwn {
+			e.Link = filetree.RelativeLink(r.Under, name, e.Link)
+		}
 		switch {
 		case r.Under != "" && !isBelow, r.Skip != nil && r.Skip(name):
 		case !filepath.IsLocal(name) || filepath.ToSlash(name) != name:

@@ -33,10 +33,12 @@ type download struct {
 	resumed inProgress // what earlier tries have done
 
 	// The listing's goroutine owns these.
-	pieces   int
-	bytes    int64
-	listing  hash.Hash
-	hasLinks bool
+	pieces       int
+	bytes        int64
+	listing      hash.Hash
+	hasLinks     bool
+	notLinks     []string // the plain files whose names have the suffix of links
+	notLinkBytes int
 
 	// The piece whose turn it is owns these.
 	written inProgress
@@ -71,18 +73,19 @@ func (r *Run) download(ctx context.Context) error {
 	if err := d.commit(); err != nil || !d.hasLinks {
 		return err
 	}
-	return r.restoreLinks(ctx)
+	return r.restoreLinks(ctx, d.notLinks)
 }
 
 // restoreLinks comes after the last object, so that none is written through a link.
-func (r *Run) restoreLinks(ctx context.Context) error {
+func (r *Run) restoreLinks(ctx context.Context, notLinks []string) error {
 	to := r.write(ctx, batchinit.PutPieces, "/"+bucket.In)
-	if err := errors.Join(dirstream.WritePiece(to, "./", filetree.LinksOffset, nil), to.finish()); err != nil {
+	if err := errors.Join(dirstream.AskForLinks(to, notLinks), to.finish()); err != nil {
 		return err
 	}
 	var left someNames
+	isPlain := filetree.OneOf(notLinks)
 	err := r.visitFiles(ctx, "/"+bucket.In, func(name string) {
-		if strings.HasSuffix(name, filetree.LinkSuffix) {
+		if strings.HasSuffix(name, filetree.LinkSuffix) && !isPlain(name) {
 			left.add(name)
 		}
 	})
@@ -102,9 +105,15 @@ func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o liste
 	if strings.HasSuffix(o.Key, "/") {
 		o.Size = 0
 	}
-	d.hasLinks = d.hasLinks || strings.HasSuffix(o.Key, filetree.LinkSuffix)
+	name := nameOf(o.Key)
+	if strings.HasSuffix(o.Key, filetree.LinkSuffix) {
+		d.hasLinks = true
+	} else if strings.HasSuffix(name, filetree.LinkSuffix) {
+		d.notLinks = append(d.notLinks, name)
+		d.notLinkBytes += len(name)
+	}
 	d.bytes += o.Size
-	if d.bytes > dirstream.MaxBytes {
+	if d.bytes > dirstream.MaxBytes || d.notLinkBytes > namesBytesMax {
 		return presigned.Final(dirstream.ErrTooLarge)
 	}
 	_, _ = fmt.Fprintf(d.listing, "%q %q %d\n", o.Key, o.ETag, o.Size) // a hash takes every write
@@ -132,7 +141,7 @@ func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o liste
 				return about(o.Key, err)
 			}
 			d.written = progress
-			return d.writePiece(ctx, o.Key, offset, data)
+			return d.writePiece(ctx, name, offset, data)
 		})
 	}
 	return nil

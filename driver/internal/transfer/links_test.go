@@ -27,13 +27,30 @@ func TestR6_LinksInABucket(t *testing.T) {
 			w.has("in/"+name, []byte(text))
 		}
 	})
+	inWorld(t, "a repeated download keeps a plain file with the suffix", func(w *world) {
+		w.put("data/a.rclonelink.joulename", []byte("b"))
+		w.put("data/l.rclonelink", []byte("a.rclonelink"))
+		run := w.hostd()
+		run.reporter = &reporter{run: run}
+		run.s3 = newClient(w.t.Context(), run)
+		testkit.NoError(w.t, run.download(w.t.Context()), run.download(w.t.Context()))
+		w.has("in/l", []byte("b"))
+		if len(w.said) > 0 {
+			w.t.Errorf("said %q", w.said)
+		}
+	})
 	inWorld(t, "a failed attempt's links are deleted unless they are results", func(w *world) {
 		w.config.BucketOut = true
 		for _, exit := range []string{"1", "0"} {
 			w.newTask()
 			w.exitCode = exit
 			testkit.NoError(w.t, os.Symlink("step"+exit, w.dir+"/out/last"), os.Symlink("x", w.dir+"/out/"+exit))
+			w.write("out/\xff"+exit, nil)
+			w.write("out/\xff", nil)
 			w.ends(batchinit.Stored, "")
+		}
+		if w.get("run/%FF.joulename") == nil || w.get("run/%FF1.joulename") != nil {
+			w.t.Error("the wrong files with escaped names were deleted")
 		}
 		if last, stale := w.get("run/last.rclonelink"), w.get("run/1.rclonelink"); string(last) != "step0" || stale != nil {
 			w.t.Errorf("the bucket has links to %q and %q", last, stale)

@@ -175,13 +175,14 @@ func (r *Run) visitFiles(ctx context.Context, dir string, visit func(name string
 	})
 }
 
-// outputNames returns the names of the task's results, up to namesBytesMax; nil if its init is too old to tell.
+// outputNames returns the keys of the task's results, up to namesBytesMax; nil if its init is too old to tell.
 func (r *Run) outputNames(ctx context.Context) (names []string, isWhole bool, _ error) {
 	size := 0
 	err := r.visitFiles(ctx, batchinit.OutDir, func(name string) {
-		size += len(name) + len(`"",`)
-		if size < namesBytesMax && bucket.CheckName(name) == nil {
-			names = append(names, name)
+		key, fits := keyOf(name, "")
+		size += len(key) + len(`"",`)
+		if size < namesBytesMax && fits {
+			names = append(names, key)
 		}
 	})
 	if batchinit.IsUnknownRequest(err) {

@@ -441,15 +441,13 @@ func TestOutputSaysWhatItLacks(t *testing.T) {
 		last, text string
 		exitCode   bool
 	}{
-		"an absolute link":   {func(w *world) { _ = os.Symlink("/out/a", w.dir+"/out/z") }, batchinit.Stored, `skipped: "z"`, true},
-		"a link's bad name":  {func(w *world) { _ = os.Symlink("a", w.dir+"/out/\x01") }, batchinit.Stored, `skipped: "\x01"`, true},
-		"a link's long name": {func(w *world) { _ = os.Symlink("a", w.dir+"/out/"+strings.Repeat("z", 250)) }, batchinit.Stored, `skipped: "zz`, true},
-		"a link's taken key": {func(w *world) { _ = os.Symlink("a", w.dir+"/out/z"); w.write("out/z.rclonelink", nil) }, batchinit.Stored, `skipped: "z"`, true},
-		"a reserved name":    {func(w *world) { w.write("out/"+bucket.UnfinishedFile, nil) }, batchinit.Stored, `skipped: "joule-unfinished"`, true},
-		"a control code":     {func(w *world) { w.write("out/\x01", nil) }, batchinit.Stored, `can't read them back: "\x01"`, true},
-		"a link that leaves": {func(w *world) { _ = os.Symlink(w.dir+"/state.json", w.dir+"/out/z") }, batchinit.Failed, "outside /out", false},
-		"bad name":           {func(w *world) { w.write(`out/..\z`, nil) }, batchinit.Failed, "can't be keys", false},
-		"stopped":            {func(w *world) { w.stopping.Store(true); w.write("out/"+bucket.ExitCodeFile, []byte("0")) }, batchinit.Stored, "", false},
+		"a link with a detour": {func(w *world) { _ = os.Symlink("/out/d/../a", w.dir+"/out/z") }, batchinit.Stored, `skipped: "z"`, true},
+		"a link's long name":   {func(w *world) { _ = os.Symlink("a", w.dir+"/out/"+strings.Repeat("z", 250)) }, batchinit.Stored, `skipped: "zz`, true},
+		"a link's taken key":   {func(w *world) { _ = os.Symlink("a", w.dir+"/out/z"); w.write("out/z.rclonelink", nil) }, batchinit.Stored, `skipped: "z"`, true},
+		"a reserved name":      {func(w *world) { w.write("out/"+bucket.UnfinishedFile, nil) }, batchinit.Stored, `skipped: "joule-unfinished"`, true},
+		"a link that leaves":   {func(w *world) { _ = os.Symlink(w.dir+"/state.json", w.dir+"/out/z") }, batchinit.Failed, "outside /out", false},
+		"a long escaped name":  {func(w *world) { w.write("out/"+strings.Repeat("\xff", 82), nil) }, batchinit.Failed, "too long for keys", false},
+		"stopped":              {func(w *world) { w.stopping.Store(true); w.write("out/"+bucket.ExitCodeFile, []byte("0")) }, batchinit.Stored, "", false},
 	} {
 		inWorld(t, name, func(w *world) {
 			w.config.BucketOut = true

@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -36,8 +35,8 @@ type upload struct {
 	links     map[string]string // the targets of inner links, by the names of their objects
 	linkBytes int
 
-	skipped, unlistable someNames // these get a warning
-	outside, badNames   someNames // these fail the run, because their content is lost
+	skipped           someNames // these get a warning
+	outside, badNames someNames // these fail the run, because their content is lost
 }
 
 // someNames counts names, and keeps the first ones for a message.
@@ -79,22 +78,16 @@ func (u *upload) finish(ctx context.Context) error {
 		return err
 	}
 	if u.skipped.count > 0 {
-		u.say(ctx, "--out: links that can't be stored, such as absolute ones, and files with reserved names were skipped: %v", u.skipped)
-	}
-	if u.unlistable.count > 0 {
-		u.say(ctx, "--out: names with control characters were stored, but --in can't read them back: %v", u.unlistable)
+		u.say(ctx, "--out: links that can't be stored and files with reserved names were skipped: %v", u.skipped)
 	}
 	if u.outside.count > 0 {
 		err = presigned.Finalf("links to paths outside /out were skipped, so copy their targets into /out instead: %v", u.outside)
 	}
 	if u.badNames.count > 0 {
-		err = errors.Join(err, presigned.Finalf("all files were copied but those whose names can't be keys, which are plain UTF-8 paths: %v", u.badNames))
+		err = errors.Join(err, presigned.Finalf("all files were copied but those whose names are too long for keys: %v", u.badNames))
 	}
 	return err
 }
-
-// notInXML matches the characters that a bucket's listing can't hold.
-var notInXML = regexp.MustCompile(`[^\t\n\r -\x{FFFD}\x{10000}-\x{10FFFF}]`)
 
 func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 	files, bytes := 0, int64(0)
@@ -108,8 +101,11 @@ func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 		}
 		if h.Typeflag == tar.TypeSymlink {
 			u.noteLink(h)
+			continue
 		}
-		if h.Typeflag != tar.TypeReg || !u.admitFile(h.Name) {
+		u.dropLinkAt(h.Name)
+		key, fits := keyOf(h.Name, "")
+		if h.Typeflag != tar.TypeReg || !u.admitFile(h.Name, fits) {
 			continue
 		}
 		if h.Size > dirstream.MaxBytes-bytes {
@@ -117,7 +113,7 @@ func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 		}
 		bytes += h.Size
 		files++
-		switch o := (object{bucket.Out, h.Name}); {
+		switch o := (object{bucket.Out, key}); {
 		case files <= u.resumed.Files:
 		case h.Size <= presigned.PieceBytes:
 			err = u.addSmallFile(p, o, archive, h.Size)
@@ -134,36 +130,41 @@ func (u *upload) addFiles(p *presigned.Pipeline, archive *tar.Reader) error {
 }
 
 // admitFile reports whether a file can be an object, and notes what its user must be told.
-func (u *upload) admitFile(name string) bool {
+func (u *upload) admitFile(name string, fits bool) bool {
 	switch {
 	case name == bucket.ExitCodeFile || name == bucket.UnfinishedFile:
 		u.skipped.add(name)
 		return false
-	case bucket.CheckName(name) != nil:
+	case !fits:
 		u.badNames.add(name)
 		return false
-	case u.links[name] != "": // the link's object would replace the file
-		delete(u.links, name)
-		u.skipped.add(strings.TrimSuffix(name, filetree.LinkSuffix))
-	case notInXML.MatchString(name):
-		u.unlistable.add(name)
 	}
 	return true
 }
 
+// dropLinkAt skips the link whose object --in would write to the name of a file or directory.
+func (u *upload) dropLinkAt(name string) {
+	link, hasSuffix := strings.CutSuffix(name, filetree.LinkSuffix)
+	if key, _ := keyOf(link, filetree.LinkSuffix); hasSuffix && u.links[key] != "" {
+		delete(u.links, key)
+		u.skipped.add(link)
+	}
+}
+
 // noteLink keeps an inner link. As in release 0.6, only a link whose target lies outside fails the run.
 func (u *upload) noteLink(h *tar.Header) {
-	const root, nameMax = "/" + bucket.Out + "/", 255
-	key, target := h.Name+filetree.LinkSuffix, h.Linkname
+	const root = "/" + bucket.Out + "/"
+	h.Linkname = filetree.RelativeLink(bucket.Out, h.Name, h.Linkname)
+	key, fits := keyOf(h.Name, filetree.LinkSuffix)
+	target := h.Linkname
 	u.linkBytes += len(key) + len(target)
-	fits := bucket.CheckName(key) == nil && !notInXML.MatchString(key) && len(path.Base(key)) <= nameMax && u.linkBytes < namesBytesMax
 	if !path.IsAbs(target) {
 		target = path.Join(root, path.Dir(h.Name), target)
 	}
 	switch {
 	case !strings.HasPrefix(path.Clean(target)+"/", root):
 		u.outside.add(h.Name)
-	case fits && filetree.IsInner(h.Name, h.Linkname):
+	case fits && u.linkBytes < namesBytesMax && filetree.IsInner(h.Name, h.Linkname):
 		u.links[key] = strings.Clone(h.Linkname) // frees the rest of the header
 	default:
 		u.skipped.add(h.Name)
