@@ -123,7 +123,8 @@ func TestKillSignalAndTimeout(t *testing.T) {
 		{"ignored", "SIGUSR2", 1500 * time.Millisecond, ":", "Exit Code: 137", 1500 * time.Millisecond},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			// A trap can run any time after its signal. So it reports the last time at which the signal had certainly not come.
+			// A trap can run any time after its signal. So it reports the last time at which the signal had certainly not come:
+			// bash runs a pending trap between the two assignments.
 			script := fmt.Sprintf(`trap 'echo $before > /alloc/asked; %s' %s; trap '' TERM
 				tick() { now=$EPOCHREALTIME; before=$now; }
 				tick; echo ready > /alloc/ready; while :; do tick; sleep 0.02; done`, tc.onStop, tc.signal)

@@ -39,12 +39,12 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 			l.transfer(&Transfer{Debit: le.hold, Credit: accruedUSD, Amount: int64(amount), Reason: ReasonAccrue, Lease: id})
 			le.Unconverted = total
 			l.pending.add(uint64(id))
-			l.holdCharge(id, le, amount)
+			l.holdCharge(le, amount)
 		}
 	} else {
 		if amount > 0 {
 			l.transfer(&Transfer{Debit: le.hold, Credit: treasuryUSD, Amount: int64(amount), Reason: ReasonCharge, Lease: id, Rate: rate.ID})
-			l.holdCharge(id, le, amount)
+			l.holdCharge(le, amount)
 		}
 		convertedBefore, paidBefore := le.Charged-le.Unconverted, le.Paid
 		l.convertAccrued(id, le, le.Unconverted, rate)
@@ -195,22 +195,16 @@ type conversion struct {
 func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	earned := EarningsHold{Charged: c.dollars, Amount: c.paid}
 	if !l.follows(RevisionDollars) {
-		l.holdEarnings(c.lease, le, earned)
+		l.holdEarnings(le, earned)
 		return
 	}
 	earned.Dollars = l.addToClaim(le, c)
 	if le.Periods.end != 0 {
 		earned.Periods = onlyPeriod(le.Periods.end - 1)
 	}
-	unheld := l.fillHolds(le, earned)
-	if !l.follows(RevisionClaims) {
-		return
-	}
 	kind := earningsKind{periods: earned.Periods, isUnclaimed: !l.addsClaim(le, c)}
+	unheld := l.fillHolds(c.lease, le, earned, kind)
 	l.addToParts(c.lease, le, kind, unheld.Amount, unheld.Charged)
-	kind.isHeld = true
-	l.addToParts(c.lease, le, kind, earned.Amount-unheld.Amount, earned.Charged-unheld.Charged)
-	le.HeldLater = le.HeldLater || c.late // another lease's conversion may have filled this one's hold
 }
 
 // settle makes up for a charge that was deferred.

@@ -208,9 +208,7 @@ func (l *Ledger) correct(c *Correct) Result {
 	}
 	l.setClaim(supplier, claim)
 	l.reduceHolds(c.Lease, l.withParts(c.Lease, le), taken)
-	if !l.Forgotten(c.Lease) {
-		l.saveParts(c.Lease, l.leases.edit(int(c.Lease)), taken)
-	}
+	l.takeFromParts(c.Lease, taken)
 	i, row := l.corrections.add()
 	id := CorrectionID(i)
 	*row = Correction{ID: id, Lease: c.Lease, Corrects: c.Entry, At: l.now, Legs: slices.Clone(c.Legs), Operator: c.Operator, Why: c.Why}

@@ -129,8 +129,7 @@ func TestM20_ALeasesCardEarningsKeepTheirOwnValue(t *testing.T) {
 		}
 		chargeBack := func() {
 			for i := range rates[1:] {
-				s.must(&ledger.ReversePayment{Customer: "acme", Amount: 50 * usd, Ref: fmt.Sprint("dispute", i),
-					Deposits: []ledger.ReversedDeposit{{Ref: fmt.Sprint("card", i), Amount: 50 * usd}}, Operator: "till", Why: "w"})
+				s.chargeBack(fmt.Sprint("card", i), 50)
 			}
 		}
 		sellAll := func() {
@@ -317,7 +316,7 @@ func TestM18_AWithdrawnRemedyIsHeldOnce(t *testing.T) {
 // A transfer pays for the fined lease. While that is open, a card pays for another lease, at a lower exchange rate.
 func TestM18_AFineReleasesNoMoreJouleThanItTook(t *testing.T) {
 	for _, spent := range []uint64{25, 50, 51} {
-		s := newTrader(t)
+		s := newTraderAt(t, ledger.RevisionDollars) // whose holds name no payment
 		s.playAll("L1000 J490")
 		s.deposit("transfer", 50, 0)
 		s.deposit("card", 100, 60)
@@ -326,6 +325,7 @@ func TestM18_AFineReleasesNoMoreJouleThanItTook(t *testing.T) {
 		s.payOut(earningsRequest(490 * joule))
 		s.play(claimEvent{kind: 'X', rate: lowRate})
 		s.spend("dc-1", spent)
+		s.playAll("^")
 		s.convict(lease)
 		if nj, nusd := s.l.Payable(s.now, 1), s.l.PayableDollars(s.now, 1); nj > 0 || nusd > 0 {
 			t.Errorf("of the card's %d USD, %d nJ or %d nUSD are payable, want nothing", spent, nj, nusd)
@@ -352,4 +352,18 @@ func TestM18_ARequestedRemedyIsHeldUnlessItIsBeingPaid(t *testing.T) {
 			s.refused(claim, ledger.CodeInsufficient)
 		}
 	}
+}
+
+func TestM18_AnEarlierRemedyDoesNotCountAsWithdrawn(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L500 L500")
+	s.deposit("transfer", 50, 0)
+	s.convict(s.spend("dc-1", 50))
+	s.payOut(&ledger.RequestWithdrawal{Party: ledger.PartyCustomer, Name: "acme", Currency: ledger.JOULE, Amount: 1000 * joule, To: "wallet"})
+	s.wait(10)
+	s.playAll("X500")
+	s.deposit("card", 50, 0)
+	s.convict(s.spend("dc-1", 50))
+	s.chargeBack("card", 50)
+	s.wantCents(9600)
 }

@@ -74,7 +74,7 @@ func (s *periodSpan) include(other periodSpan) {
 type claimChange struct {
 	deductions
 	shares  periodShares // the proportions in which periods bear what is taken back
-	periods periodSpan   // the last one bears everything else
+	periods periodSpan   // the last one gets penalties and payouts
 	payout  DollarClaim
 }
 
@@ -242,14 +242,14 @@ func (b *claimBook) fold() *claimFold {
 // have had any exchange rate. Earlier sales keep their price, even if they are open, and fines in escrow keep their value.
 func (l *Ledger) adoptClaims() {
 	for id, le := range l.leases.all() {
+		if le.Unconverted > 0 {
+			l.leases.edit(int(id)).HeldUnconverted = le.Unconverted
+		}
 		if le.PayIn == USD && le.Paid > 0 {
 			row := l.leases.edit(int(id))
 			row.Periods = onlyPeriod(0)
-			row.HeldLater = true
 			l.addToParts(LeaseID(id), row, earningsKind{periods: row.Periods}, row.Paid, row.whole().charged)
-			if corrected := row.Paid - l.earningsOf(LeaseID(id)); corrected > 0 {
-				l.saveParts(LeaseID(id), row, corrected)
-			}
+			l.takeFromParts(LeaseID(id), row.Paid-l.earningsOf(LeaseID(id)))
 		}
 	}
 	for i := range l.earningsHolds {

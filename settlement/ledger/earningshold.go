@@ -51,6 +51,10 @@ type EarningsHold struct {
 	Periods periodSpan
 	Shares  holdShares // of Amount and Dollars; what they leave out was earned in the last period
 
+	// Origin names the payment that these earnings came from, by the end of the hold that the charge got. It stays when
+	// the hold passes to another risk. It is 0 if the charge got no hold, or came before RevisionClaims.
+	Origin Time
+
 	// Fined says that a report's final fine has taken these earnings, from RevisionClaims on. The hold then no longer
 	// binds the supplier, only the customer's remedy: see checkRemedies.
 	Fined bool
@@ -88,7 +92,7 @@ func (h *EarningsHold) byPeriod() periodShares {
 
 // addEarnings adds another hold's JOULE and USD. It allocates nothing if they are all from this hold's last period.
 func (h *EarningsHold) addEarnings(more EarningsHold) {
-	isFromEarlier := more.Periods.end < h.Periods.end && !more.earnings().isEmpty()
+	isFromEarlier := more.Periods.end != 0 && more.Periods.end < h.Periods.end && !more.earnings().isEmpty()
 	if isFromEarlier || more.Periods.end > h.Periods.end || more.Shares.list != nil {
 		h.Shares = h.byPeriod().plus(more.byPeriod()).forHold()
 	}
@@ -121,13 +125,13 @@ func (h *EarningsHold) cut(charged NUSD) EarningsHold {
 
 func compareHolds(a, b EarningsHold) int {
 	return cmp.Or(cmp.Compare(a.Customer, b.Customer), cmp.Compare(a.holder(), b.holder()),
-		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until), cmp.Compare(b.Periods.first, a.Periods.first))
+		cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Until, b.Until), cmp.Compare(b.Periods.first, a.Periods.first), cmp.Compare(b.Origin, a.Origin))
 }
 
 // earningsHolds is sorted by compareHolds.
 type earningsHolds []EarningsHold
 
-// add merges a hold with the one of the same parties, reason, end and first period.
+// add merges a hold with the one of the same parties, reason, end, first period and origin.
 func (s *earningsHolds) add(h EarningsHold) {
 	if h.Charged <= 0 {
 		return
@@ -147,6 +151,7 @@ func (s *earningsHolds) add(h EarningsHold) {
 func (s earningsHolds) merged() (shown earningsHolds) {
 	for _, h := range s {
 		h.Periods, h.Shares = periodSpan{}, holdShares{}
+		h.Origin = 0
 		shown.add(h)
 	}
 	return shown

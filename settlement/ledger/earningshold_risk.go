@@ -134,9 +134,9 @@ func (l *Ledger) dropEndedHolds(id CustomerID) { l.earningsHolds.replace(id, l.h
 
 // holdCharge must follow a charge at once, while the ledger can tell which money it has spent. The supplier
 // may be paid much later, and fillHolds then adds the JOULE.
-func (l *Ledger) holdCharge(id LeaseID, le *LeaseRow, charged NUSD) {
+func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
 	if l.follows(RevisionDollars) {
-		l.holdEarnings(id, le, EarningsHold{Charged: charged, Unconverted: charged})
+		l.holdEarnings(le, EarningsHold{Charged: charged, Unconverted: charged})
 	}
 }
 
@@ -144,15 +144,22 @@ func (l *Ledger) holdCharge(id LeaseID, le *LeaseRow, charged NUSD) {
 func (l *Ledger) holdUnconverted() {
 	for id, ok := l.pending.next(1); ok; id, ok = l.pending.next(id + 1) {
 		if le := l.leases.get(int(id)); le.Unconverted > 0 {
-			l.holdCharge(LeaseID(id), le, le.Unconverted)
+			l.holdCharge(le, le.Unconverted)
 		}
 	}
 }
 
-// fillHolds adds what a lease's supplier was just paid to its holds that wait for a conversion, and returns the rest.
-func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) EarningsHold {
-	if len(l.earningsHolds) == 0 {
-		return earned
+// fillHolds adds what a lease's supplier was just paid to the holds that wait for a conversion, and to the lease's
+// parts for those holds. It returns the rest.
+func (l *Ledger) fillHolds(id LeaseID, le *LeaseRow, earned EarningsHold, kind earningsKind) EarningsHold {
+	var unheld EarningsHold
+	if l.follows(RevisionClaims) {
+		if le.HeldUnconverted == 0 {
+			return earned
+		}
+		held := earned.cut(le.HeldUnconverted)
+		le.HeldUnconverted -= held.Charged
+		unheld, earned = earned, held
 	}
 	supplier, holds := l.supplierOf(le.supplier), l.earningsHolds.of(le.Customer)
 	for i := range slices.Backward(holds) {
@@ -163,12 +170,17 @@ func (l *Ledger) fillHolds(le *LeaseRow, earned EarningsHold) EarningsHold {
 		part := earned.cut(h.Unconverted)
 		h.Unconverted -= part.Charged
 		h.addEarnings(part)
+		kind.origin, kind.periods = h.Origin, earned.Periods
+		if h.Origin != 0 {
+			kind.periods = periodSpan{h.Periods.first, max(h.Periods.first+1, earned.Periods.end)}
+		}
+		l.addToParts(id, le, kind, part.Amount, part.Charged)
 	}
-	return earned
+	return EarningsHold{Charged: unheld.Charged + earned.Charged, Amount: unheld.Amount + earned.Amount}
 }
 
 // holdEarnings holds the earnings from the customer's latest charge, as far as that spent money at risk.
-func (l *Ledger) holdEarnings(lease LeaseID, le *LeaseRow, earned EarningsHold) {
+func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	if !l.follows(RevisionHolds) || l.lent == 0 && len(l.restrictions) == 0 {
 		return
 	}
@@ -198,8 +210,9 @@ func (l *Ledger) holdEarnings(lease LeaseID, le *LeaseRow, earned EarningsHold) 
 	earned.Customer, earned.Supplier = id, l.supplierOf(le.supplier)
 	earned.Reason, earned.Until = last.reason, last.until
 	if l.follows(RevisionClaims) {
-		l.spendPayment(lease, le, last.until)
-		earned.Periods = onlyPeriod(le.Recent.since)
+		earned.Origin = last.until
+		earned.Periods = onlyPeriod(l.firstPeriodOf(le, earned.Origin))
+		le.HeldUnconverted += min(atRisk, earned.Unconverted)
 	}
 	l.earningsHolds.add(earned.cut(atRisk))
 }
@@ -247,7 +260,7 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, si
 		})
 	}
 	l.holdUpTo(lacking, lostEarlier, id, leases, func(h EarningsHold) EarningsHold {
-		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods, Shares: h.Shares}
+		return EarningsHold{Charged: h.Charged - h.Unconverted, Amount: h.Amount, Dollars: h.Dollars, Periods: h.Periods, Shares: h.Shares, Origin: h.Origin}
 	})
 }
 
@@ -259,7 +272,7 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 	for _, h := range l.earningsHolds.of(id) {
 		alreadyHeld[h.holder()] = plus(alreadyHeld[h.holder()], part(h).Charged)
 	}
-	withdrawn := l.withdrawnRemedies(id)
+	kept := l.jouleWithinReach(id)
 	for _, lease := range leases {
 		recovered := part(EarningsHold{Charged: l.recovered(lease)}).Charged
 		counted := min(recovered, lostEarlier)
@@ -268,17 +281,20 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 		if lacking == 0 {
 			break
 		}
+		if le := l.leases.get(int(lease)); le.Unconverted > 0 && l.follows(RevisionClaims) {
+			l.leases.edit(int(lease)).HeldUnconverted = le.Unconverted
+		}
 		fined := l.finedOf(lease)
-		gone := min(fined, withdrawn)
-		withdrawn -= gone
+		var gone NJ // the part of the remedy that no hold can keep
+		if report, _ := l.ReportOf(lease); fined > 0 {
+			gone = min(fined, max(0, report.Plan.Remedy-kept))
+			kept = max(0, kept-report.Plan.Remedy)
+		}
 		for _, whole := range l.earnedInParts(lease, fined-gone) {
 			earned := part(whole)
 			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
 			earned.Reason, earned.Until = HoldChargeback, UntilLifted
 			earned.Fined = whole.Fined
-			if lacking > 0 && earned.Charged > 0 && l.follows(RevisionClaims) {
-				l.leases.edit(int(lease)).HeldLater = true
-			}
 			alreadyHeld[earned.holder()] -= earned.cut(alreadyHeld[earned.holder()]).Charged
 			held := earned.cut(lacking)
 			l.earningsHolds.add(held)
@@ -309,7 +325,7 @@ func (l *Ledger) earnedInParts(id LeaseID, fined NJ) []EarningsHold {
 	le := l.leaseEarnings(id)
 	earned := []EarningsHold{{Charged: le.Unconverted, Unconverted: le.Unconverted}}
 	for _, p := range le.partsOf(l.earningsOf(id)) {
-		kept := EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods}
+		kept := EarningsHold{Charged: p.charged, Amount: p.paid, Dollars: le.claimFor(p).Dollars, Periods: p.periods, Origin: p.origin}
 		kept.Shares = p.shares.scaledTo(kept.earnings()).forHold()
 		taken := kept.cut(p.upTo(fined).charged)
 		taken.Fined = true
@@ -340,8 +356,8 @@ func (l *Ledger) remediesOf(id CustomerID) NJ {
 	return NJ(paid)
 }
 
-// withdrawnRemedies returns a customer's remedies that are paid out or being paid, so that no hold can keep them.
-func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
+// jouleWithinReach returns a customer's JOULE in its balance, and in withdrawals that nobody has begun to pay.
+func (l *Ledger) jouleWithinReach(id CustomerID) NJ {
 	account := l.customers.get(int(id)).account(JOULE)
 	kept := l.balance(account)
 	for _, w := range l.openWithdrawalsOf(account) {
@@ -349,7 +365,7 @@ func (l *Ledger) withdrawnRemedies(id CustomerID) NJ {
 			kept += w.Amount
 		}
 	}
-	return max(0, l.remediesOf(id)-NJ(kept))
+	return NJ(kept)
 }
 
 // holdRemedy follows a report's final fine. The holds on the lease's earnings pass to the customer, as the money does.
@@ -421,22 +437,16 @@ func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
 // heldPartOf returns how much of the earnings that a correction takes can be among the held ones. Card payments and
 // debts hold a customer's latest charges, so the correction of an earlier lease must not release those.
 func (l *Ledger) heldPartOf(id LeaseID, le leaseEarnings, taken leasePart) leasePart {
-	mayBeHeld := taken.until > l.now || le.HeldLater || l.Forgotten(id)
 	var latest, other NUSD
 	for _, h := range l.holdsFrom(l.now, le.Customer) {
 		if !h.binds(l.supplierOf(le.supplier)) {
 			continue
 		}
-		outlastsPayment := taken.until != 0 && h.Reason != HoldCardPayment
-		mayBeHeld = mayBeHeld || outlastsPayment
 		if h.Reason == HoldCardPayment || h.Reason == HoldChargeback {
 			latest = plus(latest, h.Charged-h.Unconverted)
 		} else {
 			other = plus(other, h.Charged-h.Unconverted)
 		}
-	}
-	if !mayBeHeld {
-		return leasePart{}
 	}
 	if latest == 0 {
 		return taken
@@ -499,14 +509,15 @@ func (l *Ledger) takeFromHolds(le leaseEarnings, taken leasePart) (ended earning
 	}
 	supplier, charged := l.supplierOf(le.supplier), taken.charged
 	holds := l.holdsFrom(l.now, le.Customer)
+	isOfPayment := func(h EarningsHold) bool { return h.binds(supplier) && taken.sharesPaymentWith(&h) }
 	var ofItsPeriod NUSD
 	for _, h := range holds {
-		if h.binds(supplier) && h.Periods.first == taken.periods.first {
+		if isOfPayment(h) && h.Periods.first == taken.periods.first {
 			ofItsPeriod += h.Charged - h.Unconverted
 		}
 	}
 	mayHaveLease := func(h EarningsHold) bool {
-		return h.binds(supplier) && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
+		return isOfPayment(h) && (h.Periods.first == taken.periods.first || ofItsPeriod < taken.charged-claimRounding)
 	}
 	left := EarningsHold{Amount: -taken.paid, Dollars: -le.claimFor(taken).Dollars}
 	var shares periodShares

@@ -61,6 +61,7 @@ func (l *Ledger) noLease(id LeaseID) Result {
 
 // forgetLeases goes on with the round, which ends at the first lease that is too young.
 func (l *Ledger) forgetLeases() {
+	defer l.forgetParts()
 	disputed := l.disputedLeases()
 	for range forgetMax {
 		id := l.leases.from(int(l.forgetting.Next))
@@ -136,7 +137,6 @@ func (l *Ledger) forgetLease(id LeaseID) {
 		l.handovers.remove(row)
 	}
 	delete(l.handoversOf, id)
-	l.leaseParts.remove(uint32(id))
 
 	l.leaseIndex.remove(l.hash(l.texts.prefix(texts, leaseGroup)), int(id))
 	l.texts.drop(texts)

@@ -53,7 +53,8 @@ type LeaseRow struct {
 	Unclaimed NJ         // the earnings that added nothing to the supplier's claim, from RevisionClaims on
 	Periods   periodSpan // in which the other earnings were added
 	Recent    recentEarnings
-	HeldLater bool // a hold may have earnings that weren't held when their customer was charged
+
+	HeldUnconverted NUSD // the part of Unconverted for which holds may wait
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

@@ -1,26 +1,25 @@
 package ledger
 
-import (
-	"cmp"
-	"slices"
-)
+import "slices"
 
 // leasePart is some of a lease's earnings, and what its customer was charged for them.
 type leasePart struct {
 	paid    NJ
 	charged NUSD
-	until   Time // the end of the hold that the charge got; 0: it got none
+	origin  Time // see EarningsHold.Origin
+	isRest  bool // it also has the earnings of all lower origins
 	periods periodSpan
 
 	unclaimed DollarClaim  // the JOULE that added nothing to the supplier's claim, and the charge for it
-	shares    periodShares // of the other JOULE and charge
+	shares    periodShares // of claimed
 }
 
 // Fields implements Lister.
 func (p *leasePart) Fields(f *Fields) {
 	Num(f, "paid", &p.paid)
 	Num(f, "charged", &p.charged)
-	Num(f, "until", &p.until)
+	Num(f, "origin", &p.origin)
+	f.Bool("is_rest", &p.isRest)
 	p.periods.Fields(f)
 	p.unclaimed.Fields(f)
 	List(f, "shares", (*[]periodShare)(&p.shares))
@@ -29,10 +28,15 @@ func (p *leasePart) Fields(f *Fields) {
 func (p *leasePart) add(more leasePart) {
 	p.paid += more.paid
 	p.charged += more.charged
-	p.until = max(p.until, more.until)
+	p.origin = max(p.origin, more.origin)
+	p.isRest = p.isRest || more.isRest
 	p.periods.include(more.periods)
 	p.unclaimed = p.unclaimed.plus(more.unclaimed)
 	p.shares = p.shares.plus(more.shares)
+}
+
+func (p *leasePart) sharesPaymentWith(h *EarningsHold) bool {
+	return h.Origin == p.origin || p.isRest && h.Origin < p.origin
 }
 
 // claimed returns the JOULE that added to the supplier's claim, and the charge for it.
@@ -82,12 +86,12 @@ func (l *Ledger) checkLeaseParts(ck *check, ps leaseParts) {
 func (ps leaseParts) with(p leasePart) leaseParts {
 	ps.list = slices.Clone(ps.list)
 	if len(ps.list) == 0 {
-		ps.list = []leasePart{{}}
+		ps.list = []leasePart{{isRest: true}}
 	}
-	switch p.until {
+	switch p.origin {
 	case 0:
 		ps.list[len(ps.list)-1].add(p)
-	case ps.list[0].until:
+	case ps.list[0].origin:
 		ps.list[0].add(p)
 	default:
 		ps.list = slices.Insert(ps.list, 0, p)
@@ -120,42 +124,31 @@ func (ps leaseParts) take(amount NJ) (taken, left []leasePart, lacking NJ) {
 // usage records allocate nothing, and so that most leases need no leaseParts.
 type recentEarnings struct {
 	earningsKind
-	since   uint32 // the period in which the lease began to spend its latest payment at risk
-	until   Time   // the end of that payment's hold
 	paid    NJ
 	charged NUSD
 }
 
 type earningsKind struct {
-	periods             periodSpan
-	isHeld, isUnclaimed bool
+	periods     periodSpan // from the first of their hold to the one in which they were earned
+	origin      Time
+	isUnclaimed bool
 }
 
 // Fields implements Lister.
 func (e *recentEarnings) Fields(f *Fields) {
 	e.periods.Fields(f)
-	f.Bool("is_held", &e.isHeld)
+	Num(f, "origin", &e.origin)
 	f.Bool("is_unclaimed", &e.isUnclaimed)
-	Num(f, "since", &e.since)
-	Num(f, "until", &e.until)
 	Num(f, "recent_paid", &e.paid)
 	Num(f, "recent_charged", &e.charged)
 }
 
-func (e *recentEarnings) isEmpty() bool { return e.paid == 0 && e.charged == 0 }
-
 func (e *recentEarnings) part() leasePart {
-	p := leasePart{paid: e.paid, charged: e.charged, periods: e.periods}
+	p := leasePart{paid: e.paid, charged: e.charged, origin: e.origin, periods: e.periods}
 	if e.isUnclaimed {
 		p.unclaimed = DollarClaim{Amount: e.paid, Dollars: e.charged}
 	}
 	p.shares = e.periods.lastShare(p.claimed())
-	if e.isHeld {
-		p.until = cmp.Or(e.until, UntilLifted) // a late conversion can fill a hold that none of this lease's charges began
-	}
-	if e.isHeld && e.until != 0 {
-		p.periods.include(onlyPeriod(e.since))
-	}
 	return p
 }
 
@@ -168,7 +161,7 @@ type leaseEarnings struct {
 func (l *Ledger) withParts(id LeaseID, le *LeaseRow) leaseEarnings {
 	parts, _ := l.leaseParts.get(uint32(id))
 	parts.lease = id
-	if !le.Recent.isEmpty() {
+	if le.Recent.charged > 0 {
 		parts = parts.with(le.Recent.part())
 	}
 	return leaseEarnings{LeaseRow: le, parts: parts}
@@ -178,44 +171,58 @@ func (l *Ledger) leaseEarnings(id LeaseID) leaseEarnings {
 	return l.withParts(id, l.leases.get(int(id)))
 }
 
-// saveParts moves a lease's recent earnings to its parts, and removes what a correction has taken.
-func (l *Ledger) saveParts(id LeaseID, le *LeaseRow, taken NJ) {
-	parts := l.withParts(id, le).parts
-	if len(parts.list) == 0 {
+// saveParts stores all of a lease's parts, its recent earnings included.
+func (l *Ledger) saveParts(le leaseEarnings) {
+	if len(le.parts.list) > 0 {
+		l.leaseParts.put(le.parts)
+		le.Recent.paid, le.Recent.charged = 0, 0
+	}
+}
+
+// takeFromParts removes what a correction has taken.
+func (l *Ledger) takeFromParts(id LeaseID, taken NJ) {
+	if taken <= 0 || l.Forgotten(id) {
 		return
 	}
-	_, parts.list, _ = parts.take(taken)
-	l.leaseParts.put(parts)
-	le.Recent.paid, le.Recent.charged = 0, 0
+	le := l.withParts(id, l.leases.edit(int(id)))
+	_, le.parts.list, _ = le.parts.take(taken)
+	l.saveParts(le)
+}
+
+// forgetParts drops the parts of forgotten leases in one pass, because each removal would move the whole table.
+func (l *Ledger) forgetParts() {
+	l.leaseParts = slices.DeleteFunc(l.leaseParts, func(ps leaseParts) bool { return l.Forgotten(ps.lease) })
 }
 
 func (l *Ledger) addToParts(id LeaseID, le *LeaseRow, kind earningsKind, paid NJ, charged NUSD) {
-	if charged == 0 {
+	if charged == 0 || !l.follows(RevisionClaims) {
 		return
 	}
 	if kind != le.Recent.earningsKind {
-		l.saveParts(id, le, 0)
+		l.saveParts(l.withParts(id, le))
 		le.Recent.earningsKind = kind
 	}
 	le.Recent.paid += paid
 	le.Recent.charged += charged
 }
 
-// spendPayment starts a part if a lease has reached another payment at risk.
-func (l *Ledger) spendPayment(id LeaseID, le *LeaseRow, until Time) {
-	if until == le.Recent.until {
-		return
+// firstPeriodOf returns the period in which a lease began to spend a payment.
+func (l *Ledger) firstPeriodOf(le *LeaseRow, origin Time) uint32 {
+	if origin == le.Recent.origin {
+		return le.Recent.periods.first
 	}
-	l.saveParts(id, le, 0)
-	le.Recent.until = until
-	le.Recent.since = l.suppliers.get(int(l.supplierOf(le.supplier))).recent.number
+	return l.suppliers.get(int(l.supplierOf(le.supplier))).recent.number
 }
 
 // partsOf returns what a correction of an amount would take. Earnings without a part count at the lease's average.
 func (le leaseEarnings) partsOf(amount NJ) []leasePart {
 	parts, _, lacking := le.parts.take(amount)
 	if lacking > 0 {
-		parts = append(parts, leasePart{paid: lacking, charged: le.whole().upTo(lacking).charged, periods: le.Periods})
+		rest := leasePart{paid: lacking, charged: le.whole().upTo(lacking).charged, periods: le.Periods, isRest: true}
+		if len(le.parts.list) == 0 { // any payment may have paid for a forgotten lease
+			rest.origin = UntilLifted
+		}
+		parts = append(parts, rest)
 	}
 	return parts
 }

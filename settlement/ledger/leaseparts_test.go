@@ -2,6 +2,8 @@ package ledger_test
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -66,9 +68,7 @@ func TestM20_ALongLeaseCountsAsItsShiftsWould(t *testing.T) {
 			for _, step := range steps {
 				switch step {
 				case "chargeback":
-					all := ledger.NUSD(dollars * usd)
-					s.must(&ledger.ReversePayment{Customer: "acme", Amount: all, Ref: "dispute",
-						Deposits: []ledger.ReversedDeposit{{Ref: "card", Amount: all}}, Operator: "till", Why: "w"})
+					s.chargeBack("card", dollars)
 				case "correct half":
 					for j, lease := range leases {
 						s.must(s.correction(lease, earned[j]/2))
@@ -171,5 +171,73 @@ func TestM17_ALeasesPeriodsAreBoundedAndForgotten(t *testing.T) {
 	s.l = throughSnapshot(t, s.l)
 	if got, want := s.payable(), (wealth{claimUSD: 35 * usd, supplierJoule: 350 * joule}); !got.isNear(want) {
 		t.Errorf("%+v is payable, want %+v", got, want)
+	}
+}
+
+func (s *trader) chargeBack(payment string, dollars int64) {
+	amount := ledger.NUSD(dollars * usd)
+	s.must(&ledger.ReversePayment{Customer: "acme", Amount: amount, Ref: "dispute of " + payment,
+		Deposits: []ledger.ReversedDeposit{{Ref: payment, Amount: amount}}, Operator: "till", Why: "w"})
+}
+
+// Each story returns a lease, and an event that comes before or after that lease's correction or fine.
+// The supplier has 98 USD from other customers, and all else that "acme" has spent stays held.
+func TestM18_TakingALeaseBackEndsOnlyItsOwnHolds(t *testing.T) {
+	for name, story := range map[string]func(*trader) (ledger.LeaseID, func()){
+		"its card's period ends": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 3)
+			s.deposit("card", 100, 60)
+			lease := s.spend("dc-1", 50)
+			s.spend("dc-1", 50)
+			return lease, func() { s.wait(4) }
+		},
+		"another card is charged back": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 1)
+			s.deposit("card", 100, 60)
+			lease := s.open("a")
+			s.charge(lease, false)
+			s.wait(2)
+			s.playAll("X1000")
+			s.spend("dc-1", 80)
+			return lease, func() { s.chargeBack("card", 100) }
+		},
+		"its hold has passed to a later card": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 2)
+			lease := s.spend("dc-1", 50)
+			s.deposit("card", 50, 60)
+			s.chargeBack("first", 50)
+			return lease, func() { s.wait(3) }
+		},
+		"six cards have paid for it": func(s *trader) (ledger.LeaseID, func()) {
+			for i := range 6 {
+				s.deposit(fmt.Sprint("card", i), 50, ledger.Time(30+i))
+			}
+			return s.spendInParts("", slices.Repeat([]ledger.NUSD{highRate}, 6)...), func() { s.chargeBack("card0", 50) }
+		},
+		"it is converted late, before a card's lease": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("transfer", 50, 0)
+			s.deposit("card", 100, 60)
+			lease, other := s.open("a"), s.open("b")
+			s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
+			s.charge(lease, false)
+			s.charge(other, false)
+			s.must(&ledger.Mint{Amount: 10_000 * joule, Ref: "more"})
+			return lease, func() { s.chargeBack("card", 100) }
+		},
+	} {
+		for steps, cents := range map[string]int64{"correct event": 9800, "event correct": 9800, "fine event": 9700, "event fine": 9700} {
+			t.Run(name+": "+steps, func(t *testing.T) {
+				s := newTrader(t)
+				s.playAll("L1000 L1000")
+				lease, event := story(s)
+				earned := int64(max(1, s.wallMs[lease]/(50*60_000))) * 490 * joule
+				do := map[string]func(){"event": event, "fine": func() { s.convict(lease) }, "correct": func() { s.must(s.correction(lease, earned)) }}
+				for step := range strings.FieldsSeq(steps) {
+					s.l = throughSnapshot(t, s.l)
+					do[step]()
+				}
+				s.wantCents(cents)
+			})
+		}
 	}
 }

@@ -126,7 +126,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 				ledger.Num(f, "unclaimed", &s.Row.Unclaimed)
 				s.Row.Periods.Fields(f)
 				s.Row.Recent.Fields(f)
-				f.Bool("held_later", &s.Row.HeldLater)
+				ledger.Num(f, "held_unconverted", &s.Row.HeldUnconverted)
 			}
 		}
 		device = func(d *ledger.Device, f *ledger.Fields) {
@@ -159,6 +159,7 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			if version >= snapshotClaims {
 				h.Periods.Fields(f)
 				h.Shares.Fields(f)
+				ledger.Num(f, "origin", &h.Origin)
 				f.Bool("fined", &h.Fined)
 			}
 		}
