@@ -39,12 +39,12 @@ func (l *Ledger) chargeUSD(id LeaseID, le *LeaseRow, amount NUSD) {
 			l.transfer(&Transfer{Debit: le.hold, Credit: accruedUSD, Amount: int64(amount), Reason: ReasonAccrue, Lease: id})
 			le.Unconverted = total
 			l.pending.add(uint64(id))
-			l.holdCharge(le, amount)
+			l.holdCharge(id, le, amount)
 		}
 	} else {
 		if amount > 0 {
 			l.transfer(&Transfer{Debit: le.hold, Credit: treasuryUSD, Amount: int64(amount), Reason: ReasonCharge, Lease: id, Rate: rate.ID})
-			l.holdCharge(le, amount)
+			l.holdCharge(id, le, amount)
 		}
 		convertedBefore, paidBefore := le.Charged-le.Unconverted, le.Paid
 		l.convertAccrued(id, le, le.Unconverted, rate)
@@ -195,7 +195,7 @@ type conversion struct {
 func (l *Ledger) noteEarnings(le *LeaseRow, c conversion) {
 	earned := EarningsHold{Charged: c.dollars, Amount: c.paid}
 	if !l.follows(RevisionDollars) {
-		l.holdEarnings(le, earned)
+		l.holdEarnings(c.lease, le, earned)
 		return
 	}
 	earned.Dollars = l.addToClaim(le, c)

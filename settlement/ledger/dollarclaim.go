@@ -59,8 +59,9 @@ func (le *LeaseRow) lessFee(charged NUSD) NUSD {
 }
 
 // claimFor returns what a part of a lease has added to its supplier's claim.
-func (le *LeaseRow) claimFor(p leasePart) DollarClaim {
-	if le.PayIn != USD || le.Unclaimed >= le.Paid || p.unclaimed.Amount >= p.paid {
+func (le leaseEarnings) claimFor(p leasePart) DollarClaim {
+	addedNothing := le.Paid == 0 || len(le.parts.list) > 0 && le.Periods.end == 0
+	if le.PayIn != USD || addedNothing || p.unclaimed.Amount >= p.paid {
 		return DollarClaim{}
 	}
 	claimed := p.claimed()
@@ -119,9 +120,6 @@ func (l *Ledger) addToClaim(le *LeaseRow, c conversion) NUSD {
 	fee := feeOf(NJ(c.before+c.dollars), le.FeePPM) - feeOf(NJ(c.before), le.FeePPM) // as in pay, so that it doesn't drift
 	dollars := c.dollars - NUSD(fee)
 	if !l.addsClaim(le, c) {
-		if l.follows(RevisionClaims) {
-			le.Unclaimed += c.paid
-		}
 		return 0
 	}
 	s := l.suppliers.edit(int(l.supplierOf(le.supplier)))

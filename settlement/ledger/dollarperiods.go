@@ -248,6 +248,7 @@ func (l *Ledger) adoptClaims() {
 		if le.PayIn == USD && le.Paid > 0 {
 			row := l.leases.edit(int(id))
 			row.Periods = onlyPeriod(0)
+			row.HeldLater = true
 			l.addToParts(LeaseID(id), row, earningsKind{periods: row.Periods}, row.Paid, row.whole().charged)
 			l.takeFromParts(LeaseID(id), row.Paid-l.earningsOf(LeaseID(id)))
 		}

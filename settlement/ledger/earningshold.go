@@ -51,7 +51,7 @@ type EarningsHold struct {
 	Periods periodSpan
 	Shares  holdShares // of Amount and Dollars; what they leave out was earned in the last period
 
-	// Origin names the payment that these earnings came from, by the end of the hold that the charge got. It stays when
+	// Origin identifies the payment that these earnings came from, by the end of its waiting period. It stays when
 	// the hold passes to another risk. It is 0 if the charge got no hold, or came before RevisionClaims.
 	Origin Time
 

@@ -66,6 +66,17 @@ func (r *risk) take(h *EarningsHold, holds *earningsHolds) {
 	holds.add(part)
 }
 
+// takeForLongest moves a hold to the debt, and then to the latest payments. An earlier payment has room only
+// because of a correction, which must not shorten another payment's hold.
+func (rs risks) takeForLongest(h *EarningsHold, holds *earningsHolds) {
+	if len(rs) > 0 && rs[0].reason == HoldChargeback {
+		rs[0].take(h, holds)
+	}
+	for i := range slices.Backward(rs) {
+		rs[i].take(h, holds)
+	}
+}
+
 // unspent returns a customer's USD, including what is set aside for leases. It is negative while
 // the customer uses its credit line.
 func (l *Ledger) unspent(id CustomerID) NUSD {
@@ -109,6 +120,9 @@ func (s earningsHolds) fitTo(spent risks, now Time, disputed bool) earningsHolds
 		}
 	}
 	for _, h := range rest {
+		if h.Origin != 0 {
+			spent.takeForLongest(&h, &kept)
+		}
 		for i := range spent {
 			spent[i].take(&h, &kept)
 		}
@@ -134,9 +148,9 @@ func (l *Ledger) dropEndedHolds(id CustomerID) { l.earningsHolds.replace(id, l.h
 
 // holdCharge must follow a charge at once, while the ledger can tell which money it has spent. The supplier
 // may be paid much later, and fillHolds then adds the JOULE.
-func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
+func (l *Ledger) holdCharge(id LeaseID, le *LeaseRow, charged NUSD) {
 	if l.follows(RevisionDollars) {
-		l.holdEarnings(le, EarningsHold{Charged: charged, Unconverted: charged})
+		l.holdEarnings(id, le, EarningsHold{Charged: charged, Unconverted: charged})
 	}
 }
 
@@ -144,7 +158,7 @@ func (l *Ledger) holdCharge(le *LeaseRow, charged NUSD) {
 func (l *Ledger) holdUnconverted() {
 	for id, ok := l.pending.next(1); ok; id, ok = l.pending.next(id + 1) {
 		if le := l.leases.get(int(id)); le.Unconverted > 0 {
-			l.holdCharge(le, le.Unconverted)
+			l.holdCharge(LeaseID(id), le, le.Unconverted)
 		}
 	}
 }
@@ -162,10 +176,10 @@ func (l *Ledger) fillHolds(id LeaseID, le *LeaseRow, earned EarningsHold, kind e
 		unheld, earned = earned, held
 	}
 	supplier, holds := l.supplierOf(le.supplier), l.earningsHolds.of(le.Customer)
-	for i := range slices.Backward(holds) {
-		h := &holds[i]
-		if h.Supplier != supplier || h.Unconverted == 0 {
-			continue
+	for {
+		h := holds.nextToFill(supplier, le.Recent.origin)
+		if h == nil {
+			break
 		}
 		part := earned.cut(h.Unconverted)
 		h.Unconverted -= part.Charged
@@ -173,14 +187,37 @@ func (l *Ledger) fillHolds(id LeaseID, le *LeaseRow, earned EarningsHold, kind e
 		kind.origin, kind.periods = h.Origin, earned.Periods
 		if h.Origin != 0 {
 			kind.periods = periodSpan{h.Periods.first, max(h.Periods.first+1, earned.Periods.end)}
+		} else if l.follows(RevisionClaims) {
+			le.HeldLater = true
 		}
 		l.addToParts(id, le, kind, part.Amount, part.Charged)
+		if earned.Charged == 0 {
+			break
+		}
 	}
 	return EarningsHold{Charged: unheld.Charged + earned.Charged, Amount: unheld.Amount + earned.Amount}
 }
 
+// nextToFill returns a supplier's hold that waits for a conversion, or nil. It prefers a lease's own payment, and then
+// the later payments in their order.
+func (s earningsHolds) nextToFill(supplier SupplierID, own Time) (next *EarningsHold) {
+	distance := func(h *EarningsHold) Time {
+		if h.Origin < own {
+			return UntilLifted
+		}
+		return h.Origin - own
+	}
+	for i := range s {
+		h := &s[i]
+		if h.Supplier == supplier && h.Unconverted > 0 && (next == nil || distance(h) <= distance(next)) {
+			next = h
+		}
+	}
+	return next
+}
+
 // holdEarnings holds the earnings from the customer's latest charge, as far as that spent money at risk.
-func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
+func (l *Ledger) holdEarnings(lease LeaseID, le *LeaseRow, earned EarningsHold) {
 	if !l.follows(RevisionHolds) || l.lent == 0 && len(l.restrictions) == 0 {
 		return
 	}
@@ -212,6 +249,9 @@ func (l *Ledger) holdEarnings(le *LeaseRow, earned EarningsHold) {
 	if l.follows(RevisionClaims) {
 		earned.Origin = last.until
 		earned.Periods = onlyPeriod(l.firstPeriodOf(le, earned.Origin))
+		if le.HeldUnconverted == 0 && le.Recent.origin != earned.Origin { // for nextToFill
+			l.beginKind(lease, le, earningsKind{periods: earned.Periods, origin: earned.Origin})
+		}
 		le.HeldUnconverted += min(atRisk, earned.Unconverted)
 	}
 	l.earningsHolds.add(earned.cut(atRisk))
@@ -246,6 +286,12 @@ func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
 		return
 	}
 	deposited, _ := l.dated(deposit) // 0 if that is too long ago to know
+	// What was at risk before lacks its hold only if an operator has released it, not if a correction has recovered it.
+	released := unheld
+	for _, lease := range l.leasesOpenSince(id, 0) {
+		released -= min(released, l.recovered(lease))
+	}
+	lacking = min(lacking, max(spent-before.spent, released))
 	l.holdLatestEarnings(id, lacking, unheld-lacking, deposited)
 	l.dropEndedHolds(id)
 }
@@ -268,9 +314,11 @@ func (l *Ledger) holdLatestEarnings(id CustomerID, lacking, lostEarlier NUSD, si
 // still lacking. part picks what is converted, or what isn't.
 // What corrections have recovered first pays for lostEarlier, so that two chargebacks don't both count it.
 func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []LeaseID, part func(EarningsHold) EarningsHold) NUSD {
-	alreadyHeld := map[uint64]NUSD{} // by holder; never ranged over
+	alreadyHeld := map[uint64]earningsHolds{} // by holder, with one row for each origin; never ranged over
 	for _, h := range l.earningsHolds.of(id) {
-		alreadyHeld[h.holder()] = plus(alreadyHeld[h.holder()], part(h).Charged)
+		sums := alreadyHeld[h.holder()]
+		sums.add(EarningsHold{Charged: part(h).Charged, Origin: part(h).Origin})
+		alreadyHeld[h.holder()] = sums
 	}
 	kept := l.jouleWithinReach(id)
 	for _, lease := range leases {
@@ -295,10 +343,18 @@ func (l *Ledger) holdUpTo(lacking, lostEarlier NUSD, id CustomerID, leases []Lea
 			earned.Customer, earned.Supplier = id, l.supplierOf(l.leases.get(int(lease)).supplier)
 			earned.Reason, earned.Until = HoldChargeback, UntilLifted
 			earned.Fined = whole.Fined
-			alreadyHeld[earned.holder()] -= earned.cut(alreadyHeld[earned.holder()]).Charged
+			payment := l.leaseEarnings(lease).partWith(earned.Origin)
+			for i, h := range alreadyHeld[earned.holder()] {
+				if payment.sharesPaymentWith(&h) {
+					alreadyHeld[earned.holder()][i].Charged -= earned.cut(h.Charged).Charged
+				}
+			}
 			held := earned.cut(lacking)
 			l.earningsHolds.add(held)
 			lacking -= held.Charged
+			if held.Charged > 0 && l.follows(RevisionClaims) {
+				l.leases.edit(int(lease)).HeldLater = true
+			}
 		}
 	}
 	return lacking
@@ -437,9 +493,12 @@ func (l *Ledger) keepHoldsOfDebt(id CustomerID, amount NUSD) {
 // heldPartOf returns how much of the earnings that a correction takes can be among the held ones. Card payments and
 // debts hold a customer's latest charges, so the correction of an earlier lease must not release those.
 func (l *Ledger) heldPartOf(id LeaseID, le leaseEarnings, taken leasePart) leasePart {
+	if taken.origin == 0 && !le.HeldLater {
+		return leasePart{}
+	}
 	var latest, other NUSD
 	for _, h := range l.holdsFrom(l.now, le.Customer) {
-		if !h.binds(l.supplierOf(le.supplier)) {
+		if !h.binds(l.supplierOf(le.supplier)) || !taken.sharesPaymentWith(&h) {
 			continue
 		}
 		if h.Reason == HoldCardPayment || h.Reason == HoldChargeback {
@@ -451,15 +510,16 @@ func (l *Ledger) heldPartOf(id LeaseID, le leaseEarnings, taken leasePart) lease
 	if latest == 0 {
 		return taken
 	}
-	held := plus(other, max(0, latest-l.chargedAfter(id, le)))
+	held := plus(other, max(0, latest-l.chargedAfter(id, le, taken)))
 	if held < taken.charged {
 		return taken.upTo(scaleUp(taken.paid, held, taken.charged))
 	}
 	return taken
 }
 
-// chargedAfter returns the converted charges, less corrections and fines, of the same parties' leases that opened after a lease had closed.
-func (l *Ledger) chargedAfter(id LeaseID, le leaseEarnings) (sum NUSD) {
+// chargedAfter returns the converted charges, less corrections and fines, of the same parties' leases that opened after a lease
+// had closed. It counts only the payment that a part came from.
+func (l *Ledger) chargedAfter(id LeaseID, le leaseEarnings, taken leasePart) (sum NUSD) {
 	var closed Time // of a forgotten lease, only the number tells
 	if !l.Forgotten(id) {
 		if le.Reason == CloseNone {
@@ -469,9 +529,13 @@ func (l *Ledger) chargedAfter(id LeaseID, le leaseEarnings) (sum NUSD) {
 	}
 	for i, next := range l.leases.all() {
 		sameParties := next.Customer == le.Customer && next.supplier == le.supplier
-		if sameParties && LeaseID(i) > id && next.Opened >= closed {
-			fined := l.withParts(LeaseID(i), next).sumOf(l.finedOf(LeaseID(i))).charged
-			sum = plus(sum, max(0, next.Charged-next.Unconverted-l.correctedCharge(LeaseID(i))-fined))
+		if !sameParties || LeaseID(i) <= id || next.Opened < closed {
+			continue
+		}
+		for _, h := range l.earnedInParts(LeaseID(i), l.finedOf(LeaseID(i))) {
+			if !h.Fined && taken.sharesPaymentWith(&h) {
+				sum = plus(sum, h.Charged-h.Unconverted)
+			}
 		}
 	}
 	return sum

@@ -50,11 +50,11 @@ type LeaseRow struct {
 	ClaimedStandby Totals // as the host last said, standby
 	Standby        Totals // ClaimedStandby within its bounds
 
-	Unclaimed NJ         // the earnings that added nothing to the supplier's claim, from RevisionClaims on
-	Periods   periodSpan // in which the other earnings were added
-	Recent    recentEarnings
-
+	// These are set from RevisionClaims on.
+	Periods         periodSpan // in which it has added to its supplier's claim
+	Recent          recentEarnings
 	HeldUnconverted NUSD // the part of Unconverted for which holds may wait
+	HeldLater       bool // a hold without an origin may have its earnings
 }
 
 // leaseTerms are the rest of a lease, which only opening, ending and reading

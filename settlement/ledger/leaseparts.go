@@ -194,14 +194,18 @@ func (l *Ledger) forgetParts() {
 	l.leaseParts = slices.DeleteFunc(l.leaseParts, func(ps leaseParts) bool { return l.Forgotten(ps.lease) })
 }
 
-func (l *Ledger) addToParts(id LeaseID, le *LeaseRow, kind earningsKind, paid NJ, charged NUSD) {
-	if charged == 0 || !l.follows(RevisionClaims) {
-		return
-	}
+func (l *Ledger) beginKind(id LeaseID, le *LeaseRow, kind earningsKind) {
 	if kind != le.Recent.earningsKind {
 		l.saveParts(l.withParts(id, le))
 		le.Recent.earningsKind = kind
 	}
+}
+
+func (l *Ledger) addToParts(id LeaseID, le *LeaseRow, kind earningsKind, paid NJ, charged NUSD) {
+	if charged == 0 || !l.follows(RevisionClaims) {
+		return
+	}
+	l.beginKind(id, le, kind)
 	le.Recent.paid += paid
 	le.Recent.charged += charged
 }
@@ -212,6 +216,16 @@ func (l *Ledger) firstPeriodOf(le *LeaseRow, origin Time) uint32 {
 		return le.Recent.periods.first
 	}
 	return l.suppliers.get(int(l.supplierOf(le.supplier))).recent.number
+}
+
+// partWith returns the lease's part that has an origin.
+func (le leaseEarnings) partWith(origin Time) leasePart {
+	for _, p := range le.parts.list {
+		if p.origin == origin {
+			return p
+		}
+	}
+	return leasePart{origin: origin}
 }
 
 // partsOf returns what a correction of an amount would take. Earnings without a part count at the lease's average.

@@ -180,6 +180,15 @@ func (s *trader) chargeBack(payment string, dollars int64) {
 		Deposits: []ledger.ReversedDeposit{{Ref: payment, Amount: amount}}, Operator: "till", Why: "w"})
 }
 
+// chargeWithoutJoule charges leases while the treasury is empty, and then fills it.
+func (s *trader) chargeWithoutJoule(leases ...ledger.LeaseID) {
+	s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
+	for _, lease := range leases {
+		s.charge(lease, false)
+	}
+	s.must(&ledger.Mint{Amount: 10_000 * joule, Ref: "more"})
+}
+
 // Each story returns a lease, and an event that comes before or after that lease's correction or fine.
 // The supplier has 98 USD from other customers, and all else that "acme" has spent stays held.
 func TestM18_TakingALeaseBackEndsOnlyItsOwnHolds(t *testing.T) {
@@ -208,6 +217,37 @@ func TestM18_TakingALeaseBackEndsOnlyItsOwnHolds(t *testing.T) {
 			s.chargeBack("first", 50)
 			return lease, func() { s.wait(3) }
 		},
+		"its card is charged back after its period": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 1)
+			s.deposit("card", 100, 60)
+			lease := s.open("a")
+			s.charge(lease, false)
+			s.wait(2)
+			s.spend("dc-1", 50)
+			return lease, func() { s.chargeBack("first", 50) }
+		},
+		"a card without a period is charged back": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("transfer", 50, 0)
+			s.deposit("card", 50, 0)
+			lease, other := s.open("a"), s.open("b")
+			s.charge(lease, true)
+			s.charge(other, true)
+			return lease, func() { s.chargeBack("card", 50) }
+		},
+		"it is converted late, before another card's lease": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 3)
+			s.deposit("card", 100, 60)
+			lease, other := s.open("a"), s.open("b")
+			s.chargeWithoutJoule(lease, other)
+			return lease, func() { s.wait(4) }
+		},
+		"it is converted late, after another card's lease": func(s *trader) (ledger.LeaseID, func()) {
+			s.deposit("first", 50, 3)
+			s.deposit("card", 100, 60)
+			other, lease := s.open("a"), s.open("b")
+			s.chargeWithoutJoule(lease, other)
+			return lease, func() { s.wait(4) }
+		},
 		"six cards have paid for it": func(s *trader) (ledger.LeaseID, func()) {
 			for i := range 6 {
 				s.deposit(fmt.Sprint("card", i), 50, ledger.Time(30+i))
@@ -218,10 +258,7 @@ func TestM18_TakingALeaseBackEndsOnlyItsOwnHolds(t *testing.T) {
 			s.deposit("transfer", 50, 0)
 			s.deposit("card", 100, 60)
 			lease, other := s.open("a"), s.open("b")
-			s.must(&ledger.Withdraw{Party: ledger.PartyTreasury, Currency: ledger.JOULE, Amount: s.balance("treasury", ledger.JOULE), Ref: "all"})
-			s.charge(lease, false)
-			s.charge(other, false)
-			s.must(&ledger.Mint{Amount: 10_000 * joule, Ref: "more"})
+			s.chargeWithoutJoule(lease, other)
 			return lease, func() { s.chargeBack("card", 100) }
 		},
 	} {
@@ -240,4 +277,57 @@ func TestM18_TakingALeaseBackEndsOnlyItsOwnHolds(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A transfer and up to three cards of one customer pay for two leases each. In the end, only the earnings that were
+// neither taken back nor paid by a card that is still at risk are payable.
+func TestM18_HoldsFollowTheirPaymentsInAnyOrder(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		s := newTrader(t)
+		s.playAll("L1000 L125")
+		waiting := []ledger.Time{0, 20, 21, 60}[:rapid.IntRange(2, 4).Draw(t, "payments")]
+		for i, days := range waiting {
+			s.deposit(fmt.Sprint("payment", i), 100, days)
+		}
+		s.deposit("unspent", 10, 90) // what open leases set aside
+		cents := int64(9800)
+		var stories [][]func()
+		var beforeWait []func()
+		var isFined bool
+		for i, days := range waiting {
+			isChargedBack := days > 0 && rapid.Bool().Draw(t, "charged back")
+			if isChargedBack {
+				beforeWait = append(beforeWait, func() { s.chargeBack(fmt.Sprint("payment", i), 100) })
+			}
+			for j := range 2 {
+				rate := tradedRates.Draw(t, "rate")
+				s.play(claimEvent{kind: 'X', rate: rate})
+				lease := s.open(fmt.Sprint("lease", 2*i+j))
+				s.charge(lease, j == 1 || rapid.Bool().Draw(t, "ends"))
+				if rapid.Bool().Draw(t, "sale") {
+					s.playAll("S1")
+					cents -= 100
+				}
+				correctHalf := func() { s.must(s.correction(lease, jouleAt(rate, 49)/2)) }
+				halves := rapid.IntRange(0, 2).Draw(t, "halves taken back")
+				if halves == 2 && !isFined && rapid.Bool().Draw(t, "by a fine") {
+					isFined = true
+					cents -= 100
+					s.fines[0] = ledger.FineID(s.must(&ledger.ReportLease{Lease: lease, Customer: "acme", Why: "w"}).ID)
+					beforeWait = append(beforeWait, func() { s.playAll("F0 X500 X500 X500") })
+				} else {
+					stories = append(stories, slices.Repeat([]func(){correctHalf}, halves))
+				}
+				if days < 25 && !isChargedBack {
+					cents += 4900 - 2450*int64(halves)
+				}
+			}
+		}
+		beforeWait = rapid.Permutation(beforeWait).Draw(t, "chargebacks and the fine")
+		stories = append(stories, append(beforeWait, func() { s.wait(25) }), []func(){func() { s.l = throughSnapshot(t, s.l) }})
+		interleave(t, stories)
+		if got := s.payable().claimUSD; (got+1000)/cent != cents {
+			t.Fatalf("%d nUSD are payable, want %d cents; holds: %+v", got, cents, s.l.EarningsHolds(s.now, 1))
+		}
+	})
 }

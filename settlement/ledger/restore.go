@@ -274,7 +274,7 @@ func (l *Ledger) restoreLease(s *LeaseState) error {
 	case le.Opened < 0 || le.Opened > l.now || s.Closed < 0 || s.Closed > l.now:
 		return fmt.Errorf("opened %d, closed %d: after %d", le.Opened, s.Closed, l.now)
 	case min(s.FirstHold, le.Hold, int64(le.HeldNUSD), int64(le.Charged), int64(le.Unconverted), int64(le.Paid), int64(le.Fee)) < 0,
-		le.Unclaimed < 0, le.Recent.paid < 0, le.Recent.charged < 0, le.HeldUnconverted < 0:
+		le.Recent.paid < 0, le.Recent.charged < 0, le.HeldUnconverted < 0:
 		return fmt.Errorf("negative amount in %+v", *le)
 	}
 	slice, ok := sliceCost(s.SliceMs, le.Resources, &le.Prices)

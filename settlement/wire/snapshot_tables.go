@@ -123,9 +123,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			s.Fields(f)
 			f.Raw("input", s.Input[:])
 			if version >= snapshotClaims {
-				ledger.Num(f, "unclaimed", &s.Row.Unclaimed)
 				s.Row.Periods.Fields(f)
 				s.Row.Recent.Fields(f)
+				f.Bool("held_later", &s.Row.HeldLater)
 				ledger.Num(f, "held_unconverted", &s.Row.HeldUnconverted)
 			}
 		}

@@ -129,7 +129,7 @@ func (f *filler) fill(v reflect.Value) {
 // addedLater reports whether a row got a field after its form was pinned. Filling it would change the values of later rows.
 func addedLater(row reflect.Type, field reflect.StructField) bool {
 	switch row.Name() + "." + field.Name {
-	case "Withdrawal.Periods", "Fine.FromClaim", "LeaseRow.Unclaimed", "LeaseRow.Periods", "LeaseRow.Recent", "LeaseRow.HeldUnconverted",
+	case "Withdrawal.Periods", "Fine.FromClaim", "LeaseRow.Periods", "LeaseRow.Recent", "LeaseRow.HeldUnconverted", "LeaseRow.HeldLater",
 		"EarningsHold.Periods", "EarningsHold.Shares", "EarningsHold.Origin", "EarningsHold.Fined", "SupplierState.Recent", "State.ClaimBooks", "State.LeaseParts":
 		return true
 	}
