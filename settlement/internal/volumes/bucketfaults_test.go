@@ -12,6 +12,7 @@ import (
 	"testing/iotest"
 	"time"
 
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
@@ -87,9 +88,12 @@ func TestAWriteWhoseAnswerIsLostCountsOnce(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		ctx, plain := w.t.Context(), w.s3
 		first := w.put("work", files{"a": "1"})
+		other, client := w.newServer(), testkit.Must(w.Client())
+		other.Client = func() (*bucket.Client, error) { return client, nil }
 		w.disturb(func(r *http.Request) bool { return r.Method == http.MethodPut }, func(r *http.Request) (*http.Response, error) {
 			resp, err := plain.RoundTrip(r)
 			if err == nil && resp.StatusCode == http.StatusOK {
+				testkit.Must(other.Limit(ctx, acme, "other", []string{time.Now().String()})) // another server writes next
 				return nil, syscall.ECONNRESET
 			}
 			return resp, err

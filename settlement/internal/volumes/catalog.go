@@ -28,6 +28,7 @@ import (
 const (
 	catalogVersion  = 1
 	catalogBytesMax = 4 << 20 // for about 10,000 snapshots
+	writesKept      = 32
 	conflictTries   = 20
 )
 
@@ -81,7 +82,7 @@ type catalog struct {
 	Namespace  string    `json:"namespace"`
 	LastNumber uint64    `json:"last_number"` // of volumes, uploads and snapshots, so that none is used twice
 	Volumes    []*record `json:"volumes"`
-	Write      string    `json:"write,omitempty"` // random, so that a server recognises a write whose answer was lost
+	Writes     []string  `json:"writes,omitempty"` // random names of the latest writes, by which a server recognises one whose answer was lost
 }
 
 // record is a volume.
@@ -197,13 +198,13 @@ func (s *Store) update(ctx context.Context, owner string, change func(*catalog) 
 		return bucketFault(err)
 	}
 	defer lock.(*semaphore.Weighted).Release(1)
-	write := rand.Text()
+	write := rand.Text()[:12]
 	for try := 1; try <= conflictTries; try++ {
 		c, condition, err := s.load(ctx, owner)
-		if err != nil || c.Write == write {
+		if err != nil || slices.Contains(c.Writes, write) {
 			return err
 		}
-		c.Write = write
+		c.Writes = append(c.Writes[max(0, len(c.Writes)-writesKept):], write)
 		before, _ := json.Marshal(c) // plain fields can't fail
 		volumes := len(c.Volumes)
 		if err := change(c); err != nil {

@@ -18,7 +18,7 @@ import (
 const (
 	// repeatFor is how long a failing request is repeated. A command waits 10 s for a step.
 	repeatFor = 3 * time.Second
-	// answerTime is kept of a caller's time, so that the caller learns that it was the bucket that didn't answer.
+	// answerTime is reserved before a caller's deadline, so that the caller learns that it was the bucket that didn't answer.
 	answerTime = 500 * time.Millisecond
 )
 
