@@ -37,8 +37,9 @@ type download struct {
 	bytes        int64
 	listing      hash.Hash
 	hasLinks     bool
-	notLinks     []string // the plain files whose names have the suffix of links
-	notLinkBytes int
+	notLinks     []string        // the plain files whose names have the suffix of links
+	oddNames     map[string]bool // the files for which two keys can stand
+	oddNameBytes int
 
 	// The piece whose turn it is owns these.
 	written inProgress
@@ -50,7 +51,7 @@ type download struct {
 
 // download copies the input into the task, apart from the pieces that it has already.
 func (r *Run) download(ctx context.Context) error {
-	d := &download{Run: r, resumed: r.state.In, listing: sha256.New(), sum: md5.New(), shown: r.newProgress(ctx, "--in")}
+	d := &download{Run: r, resumed: r.state.In, oddNames: map[string]bool{}, listing: sha256.New(), sum: md5.New(), shown: r.newProgress(ctx, "--in")}
 	if d.resumed.Pieces > 0 {
 		if err := d.sum.(encoding.BinaryUnmarshaler).UnmarshalBinary(d.resumed.MD5); err != nil {
 			return err
@@ -106,14 +107,11 @@ func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o liste
 		o.Size = 0
 	}
 	name := nameOf(o.Key)
-	if strings.HasSuffix(o.Key, filetree.LinkSuffix) {
-		d.hasLinks = true
-	} else if strings.HasSuffix(name, filetree.LinkSuffix) {
-		d.notLinks = append(d.notLinks, name)
-		d.notLinkBytes += len(name)
+	if err := d.noteName(o.Key, name); err != nil {
+		return err
 	}
 	d.bytes += o.Size
-	if d.bytes > dirstream.MaxBytes || d.notLinkBytes > namesBytesMax {
+	if d.bytes > dirstream.MaxBytes {
 		return presigned.Final(dirstream.ErrTooLarge)
 	}
 	_, _ = fmt.Fprintf(d.listing, "%q %q %d\n", o.Key, o.ETag, o.Size) // a hash takes every write
@@ -143,6 +141,32 @@ func (d *download) addObject(ctx context.Context, p *presigned.Pipeline, o liste
 			d.written = progress
 			return d.writePiece(ctx, name, offset, data)
 		})
+	}
+	return nil
+}
+
+// noteName remembers what restoreLinks needs. It refuses a second key of one file, as when a host of release 0.6 has
+// stored a name that later releases escape.
+func (d *download) noteName(key, name string) error {
+	isLink := strings.HasSuffix(key, filetree.LinkSuffix)
+	d.hasLinks = d.hasLinks || isLink
+	if mapParts(name, escape) == name || strings.HasSuffix(key, "/") {
+		return nil
+	}
+	if d.oddNames[name] {
+		return presigned.Finalf("%.200q and another object both stand for the file %.200q: delete one of them", key, name)
+	}
+	isEscaped := key != name
+	if d.oddNameBytes > namesBytesMax && !isEscaped { // other programs' keys have no limit
+		return nil
+	}
+	d.oddNames[name] = true
+	d.oddNameBytes += len(name)
+	if d.oddNameBytes > 2*namesBytesMax {
+		return presigned.Final(dirstream.ErrTooLarge)
+	}
+	if !isLink && strings.HasSuffix(name, filetree.LinkSuffix) {
+		d.notLinks = append(d.notLinks, name)
 	}
 	return nil
 }

@@ -23,6 +23,10 @@ var (
 // keyOf returns the key of a file's object, with a suffix, and whether a bucket can store it.
 func keyOf(name, suffix string) (key string, fits bool) {
 	const partBytesMax = 255 // of SeaweedFS, and of the file that becomes a link
+	const nameBytesMax = 1024
+	if len(name) > nameBytesMax { // a task chooses the name, and escape is slow for a huge one
+		return "", false
+	}
 	key = mapParts(name, escape) + suffix
 	isLong := func(part string) bool { return len(part) > partBytesMax }
 	return key, bucket.CheckName(key) == nil && !slices.ContainsFunc(strings.Split(key, "/"), isLong)

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/driver/batchinit"
+
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
@@ -28,4 +30,22 @@ func TestR6_EachNameHasItsOwnKey(t *testing.T) {
 		}
 	}
 	check("", 4)
+}
+
+func TestR6_TwoKeysOfOneFileAreRefused(t *testing.T) {
+	for plain, escaped := range map[string]string{`a\b`: "a%5Cb.joulename", `a\b/c`: "a%5Cb.joulename/c", "a.rclonelink": "a.rclonelink.joulename"} {
+		inWorld(t, escaped, func(w *world) {
+			w.put("data/"+plain, []byte("old"))
+			w.put("data/"+escaped, []byte("new"))
+			w.config.BucketIn = true
+			w.ends(batchinit.Failed, "delete one of them")
+		})
+	}
+}
+
+func TestAHugeNameIsRefusedBeforeItIsEscaped(t *testing.T) {
+	name := strings.Repeat("a.rclonelink"+strings.Repeat(escapedSuffix, 20)+"/", 100) + "a"
+	if key, fits := keyOf(name, ""); fits || key != "" {
+		t.Errorf("got a key of %d bytes", len(key))
+	}
 }

@@ -35,7 +35,7 @@ func (r *Run) store(ctx context.Context) error {
 	if !postponed {
 		r.release(ctx, r.savedVolumes(true))
 	}
-	if r.Config.BucketOut && (!isOutFirst || isOutDelayed) {
+	if r.Config.BucketOut && (!isOutFirst || outErr != nil) {
 		outErr = repeat(ctx, r.storeOutput)
 	}
 	isDelivered, clientErr := r.deliverToClient(ctx)

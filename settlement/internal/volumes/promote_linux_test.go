@@ -252,3 +252,19 @@ func TestR1_AKilledCommandWithoutAnArchiveLeavesTheNewestSnapshot(t *testing.T) 
 		}
 	})
 }
+
+func TestR3_ResultsGetASecondTryAfterTheVolumes(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config = batchinit.Config{Volumes: "work:/work:rw", VolumesEvery: time.Hour, BucketOut: true}
+		s.steps[1] = append(s.steps[1], operation{"overwrite", "out/model", "x"})
+		s.steps[9] = append(s.steps[9], operation{"overwrite", "work/late", "x"})
+		task := s.startTask()
+		time.Sleep(5 * time.Second)
+		s.beginOutage(5*time.Minute, http.StatusForbidden)
+		s.ownBucketStatus.Store(http.StatusForbidden)
+		time.AfterFunc(4*time.Minute, func() { s.ownBucketStatus.Store(0) })
+		if exit := task.wait(); exit != 0 {
+			s.t.Errorf("got exit code %d, and the log %q", exit, task.said)
+		}
+	})
+}
