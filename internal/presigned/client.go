@@ -39,6 +39,7 @@ type Link struct {
 	Transport func(roots *x509.CertPool) http.RoundTripper
 	Bandwidth Bandwidth
 	Patience  time.Duration // how long a failing request is repeated
+	StallMax  time.Duration // how long a request may move no byte; 0: stallMax
 	// ReuseSignature is how long repetitions share a signature. Each one for a volume counts against the quota.
 	ReuseSignature time.Duration
 	// RepeatsRefusals is for a bucket whose operator may still fix its key or its policy.
@@ -219,8 +220,13 @@ func (c *Client) try(ctx context.Context, call Call, past *tries) error {
 		past.signature, past.signedAt = signed, time.Now()
 	}
 	s := past.signature
-	watchdog := time.AfterFunc(stallMax, func() { cancel(fmt.Errorf("no data was transferred for %v", stallMax)) })
+	stall := cmp.Or(c.StallMax, stallMax)
+	watchdog := time.AfterFunc(stall, func() { cancel(fmt.Errorf("no data was transferred for %v", stall)) })
 	defer watchdog.Stop()
+	resetTimers := func() {
+		watchdog.Reset(stall)
+		silence.Reset(silenceMin)
+	}
 
 	req, err := http.NewRequestWithContext(ctx, s.signed.Method, s.signed.Url, nil)
 	if err != nil {
@@ -234,7 +240,7 @@ func (c *Client) try(ctx context.Context, call Call, past *tries) error {
 		req.Header.Set("Content-MD5", bucket.ContentMD5(call.Body))
 	}
 	if len(call.Body) > 0 {
-		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.Body)), ctx, c.Bandwidth.up, watchdog, silence}, int64(len(call.Body))
+		req.Body, req.ContentLength = watched{io.NopCloser(bytes.NewReader(call.Body)), ctx, c.Bandwidth.up, resetTimers}, int64(len(call.Body))
 	}
 	resp, err := s.transport.RoundTrip(req) // follows no redirect
 	if errors.Is(err, fs.ErrPermission) || errors.As(err, new(*tls.CertificateVerificationError)) {
@@ -244,7 +250,7 @@ func (c *Client) try(ctx context.Context, call Call, past *tries) error {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	resp.Body = watched{resp.Body, ctx, c.Bandwidth.down, watchdog, silence}
+	resp.Body = watched{resp.Body, ctx, c.Bandwidth.down, resetTimers}
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		return refusalOf(resp)
 	}
@@ -265,15 +271,13 @@ func NewBandwidth(bytes int64) Bandwidth {
 // watched keeps a body within a limit, and resets two timers at each read.
 type watched struct {
 	io.ReadCloser
-	ctx      context.Context
-	limit    *rate.Limiter // nil: none
-	watchdog *time.Timer
-	silence  *time.Timer
+	ctx         context.Context
+	limit       *rate.Limiter // nil: none
+	resetTimers func()
 }
 
 func (w watched) Read(p []byte) (int, error) {
-	w.watchdog.Reset(stallMax)
-	w.silence.Reset(silenceMin)
+	w.resetTimers()
 	if w.limit == nil {
 		return w.ReadCloser.Read(p)
 	}

@@ -43,7 +43,7 @@ func (r *Run) mountVolumes(ctx context.Context, mounts string) (volumes []*mount
 		link := presigned.Link{Transport: r.Transport, Bandwidth: r.Bandwidth, Patience: storePatience, ReuseSignature: bucket.SignatureLife / 2,
 			Delayed: func(since time.Time, cause error) { r.reporter.delayedByRegion(ctx, since, cause) }}
 		if v.hasFallback() {
-			link.Patience = fallbackPatience
+			link.Patience, link.StallMax = fallbackPatience, fallbackPatience
 		}
 		v.Volume = remote.Volume{Name: m.Name, Step: v.callServer, Link: link, MemoryBytes: r.MemoryBytes}
 		volumes = append(volumes, v)

@@ -18,13 +18,14 @@ import (
 
 func TestB3_AnAttachedInputNeedsNoBucket(t *testing.T) {
 	for name, c := range map[string]struct {
-		status                 int // of the bucket; 0: it is unreachable
+		status                 int // of the bucket; 0: it is unreachable; -1: it is silent
 		serversWait, hasClient bool
 	}{
 		"refused":                 {status: http.StatusForbidden, hasClient: true},
 		"overloaded":              {status: http.StatusServiceUnavailable, hasClient: true},
 		"damaged":                 {status: http.StatusOK, hasClient: true},
 		"unreachable":             {hasClient: true},
+		"silent":                  {status: -1, hasClient: true},
 		"unreachable for servers": {serversWait: true, hasClient: true},
 		"without a client":        {status: http.StatusForbidden},
 	} {
@@ -33,8 +34,11 @@ func TestB3_AnAttachedInputNeedsNoBucket(t *testing.T) {
 			dir := filepath.Join(mount.WorkDir(), volume.FilesDir)
 			w.write(dir+"/of-an-earlier-run", nil)
 			w.config = batchinit.Config{Volumes: mount.String(), ClientHasInput: c.hasClient}
-			w.fault = func(*http.Request, func() *http.Response) (*http.Response, error) {
-				if c.status == 0 {
+			w.fault = func(r *http.Request, _ func() *http.Response) (*http.Response, error) {
+				if c.status < 0 {
+					<-r.Context().Done()
+				}
+				if c.status <= 0 {
 					return nil, errors.New("connection reset")
 				}
 				return refusal(c.status, "No"), nil
