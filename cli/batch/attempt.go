@@ -20,6 +20,7 @@ type attempt struct {
 
 	// The workers set these.
 	saved             batchinit.Copy // what the local checkpoint has of this task
+	mayHaveRun        bool           // the task has got all the files that its command waits for
 	wroteStdout       bool
 	logsErr, filesErr error
 }
@@ -39,14 +40,31 @@ func (f *follower) startAttempt(ctx context.Context, alloc string) *attempt {
 // any are missing. If the task is not known to have ended, its host is gone and finish
 // doesn't wait.
 func (a *attempt) finish() error {
-	isLost := a.awaitWorkers()
-	if a.filesErr != nil && !isLost {
-		a.fetchRescued()
-	}
+	a.collectFiles()
 	if err := errors.Join(a.logsErr, a.filesErr); err != nil {
 		return &Error{exitIncomplete, err}
 	}
 	return nil
+}
+
+// handOver is finish for an attempt that another one replaces. The files that arrive are those from which the next one resumes.
+func (a *attempt) handOver() error {
+	a.collectFiles()
+	a.hasFiles = a.filesErr == nil
+	if errors.Is(a.filesErr, ErrOutNotSaved) {
+		return failure(exitIncomplete, "%s was stopped, because it can't resume", a.name)
+	}
+	return nil
+}
+
+func (a *attempt) collectFiles() {
+	isLost := a.awaitWorkers()
+	switch {
+	case !a.mayHaveRun && a.hasFiles:
+		a.filesErr = nil
+	case a.mayHaveRun && a.filesErr != nil && !isLost:
+		a.fetchRescued()
+	}
 }
 
 func (a *attempt) awaitWorkers() (isLost bool) {
@@ -62,7 +80,20 @@ func (a *attempt) awaitWorkers() (isLost bool) {
 // fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.
 // If that fails too, the first error stands, and the task's log names the volume.
 func (a *attempt) fetchRescued() {
-	if a.spec.FetchRescued != nil && a.spec.FetchRescued(a.name, a.alloc, a.checkpoint) == nil {
-		a.filesErr = nil
+	if a.spec.FetchRescued == nil {
+		return
 	}
+	checkpoint, out, err := a.spec.FetchRescued(a.name, a.alloc, a.checkpoint)
+	if errors.Is(err, ErrOutNotSaved) {
+		a.filesErr = err
+	}
+	if err != nil {
+		a.results = append(a.results, out...) // so that the next attempt's results replace them
+		return
+	}
+	a.filesErr = nil
+	if isLocal(a.spec.Out) {
+		a.filesErr = prune(a.spec.Out, a.results, out)
+	}
+	a.checkpoint, a.results = checkpoint, out
 }

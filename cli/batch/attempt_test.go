@@ -3,9 +3,12 @@ package batch
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -23,13 +26,23 @@ func (n *fakeNomad) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer.Result(), nil
 }
 
-// runWithoutExec follows a run with --out whose tasks can't be reached, so none of their files arrive directly.
-func (n *fakeNomad) runWithoutExec(ctx context.Context, t *testing.T, fetchRescued func(alloc string) error) error {
-	n.logs = map[string]string{"main.stdout.0": ""}
+// runWithoutExec follows a run whose tasks can't be reached, so none of their files arrive directly.
+func (n *fakeNomad) runWithoutExec(ctx context.Context, spec *Spec) error {
+	if n.logs == nil {
+		n.logs = map[string]string{"main.stdout.0": ""}
+	}
+	spec.Name = "j"
 	client := testkit.Must(api.NewClient(&api.Config{Address: "http://nomad.invalid", HttpClient: &http.Client{Transport: n}}))
-	spec := &Spec{Name: "j", Out: t.TempDir(), FetchRescued: func(_, alloc string, _ []string) error { return fetchRescued(alloc) }}
 	_, err := (&Runner{nomad: client, out: io.Discard, err: io.Discard}).Run(ctx, spec)
 	return err
+}
+
+// movedRun has a drained allocation "a", and then one "aa" that has succeeded.
+func movedRun() *fakeNomad {
+	exited := &api.TaskEvent{Type: api.TaskTerminated}
+	drained := deadAlloc(1, "stop", &api.TaskEvent{Type: api.TaskKilling}, exited)
+	drained.DesiredDescription = "alloc is being migrated"
+	return &fakeNomad{allocs: [][]api.AllocationListStub{{drained}, {drained, deadAlloc(2, "run", exited)}}}
 }
 
 func TestR3_CtrlCDoesNotHideMissingFiles(t *testing.T) {
@@ -43,7 +56,8 @@ func TestR3_CtrlCDoesNotHideMissingFiles(t *testing.T) {
 			}()
 			stopped := deadAlloc(1, "stop", &api.TaskEvent{Type: api.TaskKilling}, &api.TaskEvent{Type: api.TaskTerminated})
 			n := &fakeNomad{allocs: [][]api.AllocationListStub{{stopped}}}
-			err := n.runWithoutExec(ctx, t, func(string) error { return rescueErr })
+			rescue := func(string, string, []string) ([]string, []string, error) { return nil, nil, rescueErr }
+			err := n.runWithoutExec(ctx, &Spec{Out: t.TempDir(), FetchRescued: rescue})
 			if !errors.Is(err, context.Canceled) || strings.Contains(err.Error(), "no files were fetched") != (rescueErr != nil) {
 				t.Errorf("got %q after a rescue that returned %v", err, rescueErr)
 			}
@@ -51,18 +65,60 @@ func TestR3_CtrlCDoesNotHideMissingFiles(t *testing.T) {
 	}
 }
 
-func TestR6_AReplacedAttemptsRescueIsNotFetched(t *testing.T) {
+func TestR6_AReplacedAttemptsRescueGivesWayToTheLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		exited := &api.TaskEvent{Type: api.TaskTerminated}
-		drained, last := deadAlloc(1, "stop", &api.TaskEvent{Type: api.TaskKilling}, exited), deadAlloc(2, "run", exited)
-		n := &fakeNomad{allocs: [][]api.AllocationListStub{{drained}, {drained, last}}}
+		out := t.TempDir()
 		var fetched []string
-		err := n.runWithoutExec(t.Context(), t, func(alloc string) error {
+		rescue := func(_, alloc string, _ []string) ([]string, []string, error) {
 			fetched = append(fetched, alloc)
-			return nil
+			return nil, []string{alloc}, os.WriteFile(filepath.Join(out, alloc), nil, 0o600)
+		}
+		err := movedRun().runWithoutExec(t.Context(), &Spec{Out: out, FetchRescued: rescue})
+		left := testkit.Must(os.ReadDir(out))
+		if err != nil || !slices.Equal(fetched, []string{"a", "aa"}) || len(left) != 1 || left[0].Name() != "aa" {
+			t.Errorf("got %v, fetched %q and kept %v; want both fetched, and only the last kept", err, fetched, left)
+		}
+	})
+}
+
+func TestR5_AMovedRunSucceedsWithACheckpointOnAnyRoute(t *testing.T) {
+	for spec, want := range map[*Spec]string{
+		{ResultDirs: []string{"out", "checkpoint"}}: "<nil>",
+		{Checkpoint: "s3://lab/c"}:                  "<nil>",
+		{ResultDirs: []string{"out"}}:               "more than once",
+		{Stdin: true}:                               "can't be read twice",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := movedRun()
+			n.logs = map[string]string{"main.stdout.0": "step 1"}
+			if got := fmt.Sprint(n.runWithoutExec(t.Context(), spec)); !strings.Contains(got, want) {
+				t.Errorf("got %q, want %q", got, want)
+			}
 		})
-		if err != nil || !slices.Equal(fetched, []string{last.ID}) {
-			t.Errorf("got %v and the files of %q, want only those of %q", err, fetched, last.ID)
+	}
+}
+
+func TestR3_OnlyAnAttemptThatMayHaveRunCanLackFiles(t *testing.T) {
+	for _, c := range []struct{ mayHaveRun, hasFiles, fails bool }{{false, true, false}, {false, false, true}, {true, true, true}} {
+		a := &attempt{follower: &follower{submission: &submission{spec: &Spec{}}, hasFiles: c.hasFiles}, mayHaveRun: c.mayHaveRun, filesErr: io.EOF}
+		a.running, a.cancel = context.WithCancel(t.Context())
+		if err := a.finish(); (err != nil) != c.fails {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestR1_NoAttemptResumesFromACheckpointWithoutItsOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rescue := func(_, alloc string, _ []string) ([]string, []string, error) {
+			if alloc == "a" {
+				return nil, nil, ErrOutNotSaved
+			}
+			return nil, nil, nil
+		}
+		err := movedRun().runWithoutExec(t.Context(), &Spec{Out: t.TempDir(), FetchRescued: rescue})
+		if failed, is := errors.AsType[*Error](err); !is || failed.Exit != exitIncomplete {
+			t.Errorf("got %v, want exit code %d", err, exitIncomplete)
 		}
 	})
 }

@@ -16,6 +16,9 @@ import (
 // A detached run's local checkpoint travels in a volume. Its directory has the same form as an attached run's, so that
 // either kind of run can resume the other.
 
+// ErrOutNotSaved marks a fetch that may have replaced a local checkpoint, but not its copy of /out.
+var ErrOutNotSaved = errors.New("the local checkpoint may lack its copy of /out")
+
 // IsSavedOut reports whether a name in a local checkpoint is that of its copy of /out, which isn't part of /checkpoint.
 func IsSavedOut(name string) bool { return name == savedOutFile || name == newSavedOutFile }
 

@@ -27,7 +27,9 @@ func hasEnded(a *api.AllocationListStub) bool {
 func (f *follower) outcome() (exit int, err error) {
 	run, exit := f.record, runjudge.ExitCode(f.record)
 	switch {
-	case run.ExitCode != nil:
+	case f.spec.Stdin && f.attempt != nil && (run.Cause == joulev1.RunCauseHostLost || run.Cause == joulev1.RunCauseMoved):
+		return 0, failure(exit, "%s was stopped: its host was lost or drained, and standard input can't be read twice", f.name)
+	case run.ExitCode != nil && run.Cause != joulev1.RunCauseStopped:
 		if end := nomad.Termination(taskState(f.verdict.Alloc)); end != nil && end.Signal != 0 {
 			return 0, failure(exit, "%s was stopped by a signal: %v", f.name, syscall.Signal(end.Signal))
 		}

@@ -41,6 +41,7 @@ type follower struct {
 	isOwn     map[string]bool // by allocation: another run may have taken the job's name
 
 	attempt      *attempt // the latest that began
+	hasFiles     bool     // the last attempt that ran the command has delivered its files
 	repeated     bool     // standard output holds bytes of an earlier attempt
 	checkpoint   []string // the names in the last checkpoint that was fetched
 	results      []string // the names in the last /out that was fetched
@@ -73,7 +74,7 @@ func (f *follower) run(ctx context.Context) (exit int, err error) {
 	if f.attempt != nil {
 		err = errors.Join(err, f.attempt.finish())
 	}
-	if err == nil && f.repeated && f.spec.Checkpoint == "" {
+	if err == nil && f.repeated && !f.spec.resumes() {
 		err = failure(exitIncomplete, "%s ended with exit code %d, but it started more than once: standard output includes the earlier attempts", f.name, exit)
 	}
 	return exit, err
@@ -129,8 +130,6 @@ func (f *follower) poll(run context.Context) error {
 	case f.isPlaced():
 		f.printDownload(last)
 	case job == nil: // the next poll reads it
-	case began && f.spec.Stdin:
-		return f.stdinConsumedError()
 	case runjudge.StateOf(job) == runjudge.Dead:
 		err = f.startAgain(ctx, job)
 	default:
@@ -149,7 +148,7 @@ func (f *follower) isPlaced() bool {
 
 // judge shows Nomad's state to the judge. It reads and returns the job only if the last poll found the run without a host.
 func (f *follower) judge(ctx context.Context) (job *api.Job, err error) {
-	facts := runjudge.Facts{Job: runjudge.Live, TimeLimit: f.needs.TimeLimit, UsesBucket: f.needs.UsesBucket}
+	facts := runjudge.Facts{Job: runjudge.Live, TimeLimit: f.needs.TimeLimit, UsesBucket: f.needs.UsesBucket, ReadsStdin: f.spec.Stdin}
 	if !f.isPlaced() {
 		job, f.withdrawn, err = f.current(ctx)
 		if err != nil {
@@ -218,10 +217,10 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	case old.alloc == a.ID:
 		f.repeated = f.repeated || restarted
 		return nil
-	case f.spec.Stdin:
-		return f.stdinConsumedError()
 	default:
-		old.awaitWorkers() // the new attempt replaces whatever the old one failed to deliver
+		if err := old.handOver(); err != nil {
+			return err
+		}
 		f.repeated = f.repeated || old.wroteStdout
 		f.printStatus("%s: its host was lost or drained, restarting on %s", f.name, a.NodeName)
 	}
@@ -232,10 +231,6 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 		f.attempt.taskEnded()
 	}
 	return nil
-}
-
-func (f *follower) stdinConsumedError() error {
-	return failure(exitStopped, "%s was stopped: its host was lost or drained, and standard input can't be read twice", f.name)
 }
 
 func (f *follower) checkWait() error {

@@ -69,8 +69,9 @@ type Spec struct {
 
 	RescueVolume    string // as in batchinit.Config
 	RegionHasBucket bool   // false: not known
-	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
-	FetchRescued func(job, alloc string, checkpointNames []string) error
+	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task,
+	// and returns the entries that it has fetched.
+	FetchRescued func(job, alloc string, checkpointNames []string) (checkpoint, out []string, _ error)
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
 	InSkip func(name string) bool
 
@@ -82,6 +83,11 @@ func isInput(m volume.Mount) bool { return m.Mode == volume.Input && m.Path == "
 
 // hasInputSnapshot reports whether the host downloads In from the region's bucket. In is then sent only if that fails.
 func (s *Spec) hasInputSnapshot() bool { return s.In != "" && slices.ContainsFunc(s.Mounts, isInput) }
+
+// resumes reports whether a command that moves goes on from a checkpoint.
+func (s *Spec) resumes() bool {
+	return s.Checkpoint != "" || slices.Contains(s.ResultDirs, bucket.Checkpoint)
+}
 
 // fetches reports whether files come back from the task to this machine.
 func (s *Spec) fetches() bool { return isLocal(s.Out) || isLocal(s.Checkpoint) }

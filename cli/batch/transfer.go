@@ -66,6 +66,7 @@ func (a *attempt) start(ctx context.Context) error {
 			return a.spec.checkpointDir().wrapError(fmt.Errorf("%s: %w", savedOutFile, err))
 		}
 	}
+	a.mayHaveRun = true
 	if err := a.sendControl(ctx, batchinit.Start); err != nil {
 		return fmt.Errorf("start the command through Nomad's exec: %w", err)
 	}

@@ -61,7 +61,7 @@ func TestR3_RescuedFilesArriveAfterCtrlC(t *testing.T) {
 	var fetchErr error
 	deps := command.Deps{Out: &out, Err: &out, RunJob: func(_ context.Context, o command.JobOptions) (string, int, error) {
 		interrupt()
-		fetchErr = o.FetchRescued("train", "last", nil)
+		_, _, fetchErr = o.FetchRescued("train", "last", nil)
 		return "train", 0, ctx.Err()
 	}}
 	command.Main(ctx, deps, []string{"joule", "--addr", s.start(t), "run", "--out", "results", "alpine"})

@@ -37,7 +37,7 @@ func (f Files) awaitStart(c Config, control *listener) error {
 		return nil
 	}
 	if (c.AwaitStart || wantsInput) && !control.await(control.start, idleTimeout) {
-		return fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)
+		return errors.Join(fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout), f.writeJSON(NoClientFile, true))
 	}
 	return nil
 }

@@ -81,8 +81,9 @@ func TestR3_AResumableTaskLogsNoLoss(t *testing.T) {
 func TestR4_ATaskThatNeedsNoFilesStartsWithoutItsClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ startsAlone, wantsInput, starts bool }{{true, false, true}, {true, true, false}, {false, false, false}} {
-			err := Files{}.awaitStart(Config{AwaitStart: true, StartsAlone: c.startsAlone}, &listener{wantInput: messageIf(c.wantsInput)})
-			if (err == nil) != c.starts {
+			f := Files{TaskDir: t.TempDir()}
+			err := f.awaitStart(Config{AwaitStart: true, StartsAlone: c.startsAlone}, &listener{wantInput: messageIf(c.wantsInput)})
+			if (err == nil) != c.starts || f.readJSON(NoClientFile, new(bool)) == c.starts {
 				t.Errorf("%+v: got %v", c, err)
 			}
 		}

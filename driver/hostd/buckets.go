@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -16,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/driver/internal/transfer"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -35,6 +37,20 @@ func keptMounts(req *hostapi.StartRequest) (volume.Mounts, error) {
 		return nil, fmt.Errorf("%s: volumes: need an image, and Nomad's word of the job's namespace", batchinit.ConfigVariable)
 	}
 	return slices.DeleteFunc(mounts, func(m volume.Mount) bool { return m.Mode == volume.Results }), nil
+}
+
+// reasonOfExit returns why hostd has stopped a task, or that its init has waited in vain for `joule run`; otherwise "".
+func reasonOfExit(rec *record, code int) string {
+	if rec.StopReason != "" || code != batchinit.ExitAbandoned || !hasMarker(&rec.Request, batchinit.NoClientFile) {
+		return rec.StopReason
+	}
+	return startcode.Wrap(errors.New("joule run was away, so the command was not started"), startcode.NoClient).Error()
+}
+
+// hasMarker reports whether a task's init has made a file. It doesn't open the file, which the task controls.
+func hasMarker(req *hostapi.StartRequest, name string) bool {
+	_, err := os.Lstat(filepath.Join(req.LocalDir, name))
+	return err == nil
 }
 
 // startTransfers copies a running task's files from and to its buckets, if it has any, until the task or hostd ends.
@@ -58,11 +74,8 @@ func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
 		Bandwidth:   t.d.bucketBandwidth,
 		Log:         t.log,
 		Stopping:    t.signalled.Load,
-		Ended: func() bool {
-			_, err := os.Lstat(filepath.Join(req.LocalDir, batchinit.EndedFile))
-			return err == nil
-		},
-		Request: request,
+		Ended:       func() bool { return hasMarker(req, batchinit.EndedFile) },
+		Request:     request,
 		Converse: func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
 			input, w, err := os.Pipe() // with a file as its input, a process's end doesn't wait for the input's end
 			if err != nil {

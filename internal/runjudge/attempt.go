@@ -131,6 +131,8 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 		f.judgeExit(attempt, end)
 	case f.LeaseCauses[attempt.AllocId] != "": // a host's word can't restart what the servers have stopped
 		attempt.Cause = f.LeaseCauses[attempt.AllocId]
+	case code == startcode.NoClient:
+		attempt.Cause, attempt.ExitCode = joulev1.RunCauseStopped, new(int32(exitStopped))
 	case code == startcode.Interrupted:
 		attempt.Cause = joulev1.RunCauseHostLost
 	case strings.HasSuffix(message, startcode.OwnersStop):
@@ -138,6 +140,11 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 	default:
 		attempt.Cause = joulev1.RunCauseStopped
 	}
+}
+
+// missedClient reports whether an attempt has waited in vain for `joule run`. No other stopped attempt has an exit code.
+func missedClient(attempt *joulev1.RunAttempt) bool {
+	return attempt.Cause == joulev1.RunCauseStopped && attempt.ExitCode != nil
 }
 
 func (f *Facts) judgeExit(attempt *joulev1.RunAttempt, end *api.TaskEvent) {

@@ -10,7 +10,7 @@ import (
 // judgeFiles completes a host's reports once its attempt has ended. Without any report, nothing is known.
 func (f *Facts) judgeFiles(attempt *joulev1.RunAttempt) {
 	files := attempt.Files
-	if files == nil || attempt.Cause == "" {
+	if files == nil || attempt.Cause == "" || missedClient(attempt) {
 		return
 	}
 	if !files.Complete && f.initHasFinished(attempt) { // the last report was lost
@@ -34,15 +34,18 @@ func (f *Facts) initHasFinished(attempt *joulev1.RunAttempt) bool {
 
 // sumFiles sets a run's files. An attempt repeats the work that its predecessor has lost, so only the last one that
 // started decides whether the run has lost writes.
-func sumFiles(run *joulev1.Run) {
+func sumFiles(run *joulev1.Run, attempts []*joulev1.RunAttempt) {
 	sum := &joulev1.RunFiles{SavedUnixMs: run.Files.GetSavedUnixMs()} // a record drops its oldest attempts
 	var last, lastReported *joulev1.RunAttempt
-	for _, attempt := range run.Attempts {
+	for _, attempt := range attempts {
+		sum.BucketWaitMs += attempt.Files.GetBucketWaitMs()
+		if missedClient(attempt) {
+			continue
+		}
 		if attempt.StartedUnixMs != 0 || attempt.Files != nil {
 			last = attempt
 		}
 		sum.SavedUnixMs = max(sum.SavedUnixMs, attempt.Files.GetSavedUnixMs())
-		sum.BucketWaitMs += attempt.Files.GetBucketWaitMs()
 		if attempt.Files != nil {
 			lastReported = attempt
 		}

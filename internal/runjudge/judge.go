@@ -72,7 +72,7 @@ type Facts struct {
 	Detached   bool
 	TimeLimit  time.Duration // 0: none
 	UsesBucket bool
-	ReadsStdin bool // so its own client stops it after a lost host
+	ReadsStdin bool // so its first attempt that starts is its last
 }
 
 func (f *Facts) alloc(attempt *joulev1.RunAttempt) *api.AllocationListStub {
@@ -106,11 +106,14 @@ func Judge(run *joulev1.Run, f Facts) Verdict {
 		f.judgeFiles(attempt)
 	}
 	endBeforeSuccessors(run.Attempts)
-	last := decisive(run)
+	last, counted := decisive(run), run.Attempts
+	if i := slices.IndexFunc(run.Attempts, hasStarted); f.ReadsStdin && i >= 0 { // Nomad replaces it all the same
+		last, counted = run.Attempts[i], run.Attempts[:i+1]
+	}
 	v := Verdict{Attempt: last, Alloc: f.alloc(last)}
 	v.Resubmit = f.Job == Dead && f.canGoOn(run, v)
 	f.setState(run, v)
-	sumFiles(run)
+	sumFiles(run, counted)
 	if run.HasEnded() || f.Detached && f.awaitsOtherHost(last) {
 		v.Resubmit = false
 	}
@@ -126,6 +129,8 @@ func endBeforeSuccessors(attempts []*joulev1.RunAttempt) {
 		}
 	}
 }
+
+func hasStarted(attempt *joulev1.RunAttempt) bool { return attempt.GetStartedUnixMs() != 0 }
 
 // isFinal reports whether an attempt has left nothing for another one to do.
 func isFinal(attempt *joulev1.RunAttempt) bool {
@@ -165,7 +170,7 @@ func (f *Facts) canGoOn(run *joulev1.Run, v Verdict) bool {
 	case joulev1.RunCauseCantStart:
 		return hasRun && failures < HostFailuresMax
 	case joulev1.RunCauseStopped: // Nomad stops a replacement if it takes a returning host's report for success
-		return !isWanted(v.Alloc)
+		return !isWanted(v.Alloc) || missedClient(v.Attempt) && !f.Detached && failures < HostFailuresMax
 	case joulev1.RunCauseNoMoney:
 		return !f.Detached && v.Attempt.StartedUnixMs == 0
 	}
@@ -183,7 +188,7 @@ func (f *Facts) awaitsOtherHost(last *joulev1.RunAttempt) bool {
 // goesOn reports whether a run will get another attempt. An attached run relies on its client, which may be gone.
 func (f *Facts) goesOn(v Verdict) bool {
 	switch {
-	case f.Job == Withdrawn || f.Job == Abandoned || isFinal(v.Attempt):
+	case f.Job == Withdrawn || f.Job == Abandoned || isFinal(v.Attempt) || f.ReadsStdin && hasStarted(v.Attempt):
 		return false
 	case f.Job == Live:
 		return true

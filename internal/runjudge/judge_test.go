@@ -182,3 +182,34 @@ func TestARunWithStandardInputFailsWithItsHost(t *testing.T) {
 		}
 	}
 }
+
+// The first attempt has saved its files at a drain. Its replacement has waited for a client that sleeps.
+func TestR4_AnAttemptThatMissesItsClientLosesNothing(t *testing.T) {
+	cutOff := ended(killing, exit(0))
+	missed := stoppedByHost("joule run was away (code: no_client)")
+	for name, c := range map[string]struct {
+		second              api.AllocationListStub
+		readsStdin, isAwake bool
+		want                string
+	}{
+		"the client wakes":    {second: missed, isAwake: true, want: "waiting "},
+		"the client is gone":  {second: missed, want: "stopped stopped"},
+		"standard input":      {second: missed, readsStdin: true, isAwake: true, want: "stopped moved"},
+		"the client stops it": {second: stoppedByNomad(cutOff, ""), readsStdin: true, want: "stopped moved"},
+	} {
+		f := factsOf(allocs{drained(cutOff), c.second})
+		f.Detached, f.ReadsStdin = false, c.readsStdin
+		if c.isAwake {
+			f.Now = time.Time{}
+		}
+		run := &joulev1.Run{Attempts: []*joulev1.RunAttempt{
+			{AllocId: "0", Files: &joulev1.RunFiles{Complete: true, SavedUnixMs: 7}}, {AllocId: "1", Files: &joulev1.RunFiles{}}}}
+		v := Judge(run, f)
+		if got := run.State + " " + run.Cause; got != c.want || v.Resubmit == run.HasEnded() {
+			t.Errorf("%s: got %q, resubmit %v; want %q", name, got, v.Resubmit, c.want)
+		}
+		if run.Files.SavedUnixMs != 7 || run.Files.WritesLost || run.Files.Complete != run.HasEnded() || run.Attempts[1].Files.Complete {
+			t.Errorf("%s: got %v, want the first attempt's files", name, run)
+		}
+	}
+}

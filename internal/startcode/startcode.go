@@ -17,6 +17,7 @@ const (
 	AboveCap     Code = "above_price_cap" // the host's price is above the job's cap or max_price
 	EndedUnready Code = "ended_unready"   // the program ran, but ended before it was ready
 	Interrupted  Code = "interrupted"     // the task ran until its host restarted, or its shim died
+	NoClient     Code = "no_client"       // an attached `joule run` was away, so the task ended without starting its command
 	Unsuited     Code = "unsuited"        // the host's driver is too old for the image's CUDA
 	Other        Code = "start_failed"
 )

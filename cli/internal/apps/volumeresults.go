@@ -26,6 +26,7 @@ import (
 // destination is where this machine wants a run's directories.
 type destination struct {
 	Out, Checkpoint string
+	HasBucketOut    bool // --out is a URL, but an unfinished run's checkpoint needs its copy of /out all the same
 
 	CheckpointNames []string // the entries that were sent, or last fetched
 	Fetched         uint64   // the snapshot that Checkpoint has got; a later run may have changed the directory since
@@ -166,6 +167,8 @@ type endedRun struct {
 	rescuedBy     uint64 // for an attached run, the only lease whose snapshots count
 	seemsFetched  bool   // its host has reported nothing unusual
 	keepsNewer    bool   // files that have changed here since its last snapshot stay
+
+	outNames []string // the entries that fetchDirs has fetched of /out
 }
 
 // lastLease returns that of the last attempt that has started, or 0. For a run that hasn't succeeded, it prefers an
@@ -250,12 +253,17 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	}
 	run.to.remember(vs.in, run.mount.Name) // first, so that a download that breaks off can be repeated
 	err = vs.getDir(run, last, results)
+	run.outNames = results.Names
 	if run.to.Checkpoint == "" || sound.Snapshot == 0 || sound.Snapshot == run.to.Fetched {
 		return err
 	}
 	err = errors.Join(err, vs.getCheckpoint(run, sound))
-	if err == nil && outDir != "" && !run.hasSucceeded { // rule B4
+	needsOut := (outDir != "" || run.to.HasBucketOut) && !run.hasSucceeded // rule B4
+	if err == nil && needsOut {
 		err = vs.saveOutOfCheckpoint(run, sound, last, results)
+	}
+	if err != nil && needsOut {
+		err = errors.Join(err, batch.ErrOutNotSaved)
 	}
 	if err == nil {
 		run.to.Fetched = sound.Snapshot
@@ -292,7 +300,7 @@ func (vs *volumes) getCheckpoint(run *endedRun, m volume.Mount) error {
 
 // saveOutOfCheckpoint gives the local checkpoint the /out of its own snapshot. results has that of the last one.
 func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last volume.Mount, results *volume.Copy) error {
-	if sound != last || len(results.Kept) > 0 {
+	if sound != last || len(results.Kept) > 0 || results.Dir == "" {
 		dir, err := os.MkdirTemp("", "joule-out-")
 		if err != nil {
 			return err

@@ -26,6 +26,7 @@ func resultsMount(o *frame.JobOptions) (m volume.Mount, d destination) {
 		}
 		m.Name, m.Path, d.Out = m.Name+"."+name, "/"+bucket.Out, o.Out
 	}
+	d.HasBucketOut = bucket.IsURL(o.Out)
 	if isLocalDir(o.Checkpoint) {
 		m.Path, d.Checkpoint = "/"+bucket.Checkpoint, o.Checkpoint
 	}
@@ -129,19 +130,20 @@ func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) aft
 	wasNeeded := false
 	o.RescueVolume = run.mount.String()
 	o.RegionHasBucket = regionHasBucket(in, o, run.mount.Name)
-	o.FetchRescued = func(job, alloc string, checkpointNames []string) error {
+	o.FetchRescued = func(job, alloc string, checkpointNames []string) (checkpoint, out []string, _ error) {
 		wasNeeded, run.mustHaveFiles, run.to.CheckpointNames = true, true, checkpointNames
 		in.CLI.Context = context.WithoutCancel(in.CLI.Context) // results arrive after Ctrl-C too
 		vs, err := dialVolumesOfRun(in, o)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
 		run.name = job
 		run.rescuedBy, err = leaseOf(in, job, alloc)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		return vs.fetchDirs(run, run.to.Out)
+		err = vs.fetchDirs(run, run.to.Out)
+		return run.to.CheckpointNames, run.outNames, err
 	}
 	return func(hasSucceeded bool) error {
 		if hasSucceeded && !wasNeeded {

@@ -80,8 +80,9 @@ type JobSpec struct {
 
 	RescueVolume    string // as in batchinit.Config
 	RegionHasBucket bool   // false: not known
-	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task.
-	FetchRescued func(job, alloc string, checkpointNames []string) error
+	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task,
+	// and returns the entries that it has fetched.
+	FetchRescued func(job, alloc string, checkpointNames []string) (checkpoint, out []string, _ error)
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
 	InSkip func(name string) bool
 
