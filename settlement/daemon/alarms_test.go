@@ -262,7 +262,25 @@ func (d *drill) neglect(cfg *Config) {
 		d.t.Fatal(err)
 	}
 	cfg.RaftCertFile, cfg.RaftKeyFile = cert.CertFile, cert.KeyFile
+	d.addFailingBucket(cfg)
+}
 
+func TestAFailingBucketFiresAnAlert(t *testing.T) {
+	t.Parallel()
+	d := &drill{servers: newServers(t, 1, 1)}
+	d.cfgs[0].Nomad, _ = fakeNomad(t)
+	d.addFailingBucket(&d.cfgs[0])
+	d.start(0)
+	d.wait(0)
+	d.eventually("the bucket's alert", func() error {
+		if shown := d.alerts(0); !slices.Contains(shown, "volumes_probe_failed") {
+			return fmt.Errorf("got the alerts %q", shown)
+		}
+		return nil
+	})
+}
+
+func (d *drill) addFailingBucket(cfg *Config) {
 	noBucket := httptest.NewServer(http.NotFoundHandler())
 	d.t.Cleanup(noBucket.Close)
 	keyFile := filepath.Join(d.dir, "volumes.key")

@@ -1,0 +1,130 @@
+package command_test
+
+import (
+	"context"
+	"crypto/md5"
+	"errors"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	"github.com/joulecloud/joule/cli/batch"
+	"github.com/joulecloud/joule/cli/command"
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/internal/volume"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
+)
+
+// snapshotServer is a region and its bucket, with one snapshot of empty files.
+type snapshotServer struct {
+	rescueServer
+	addr     string
+	manifest []byte
+}
+
+// serveSnapshot serves /checkpoint/step, /out/result and more entries.
+func serveSnapshot(t *testing.T, more ...volume.Entry) *snapshotServer {
+	m := volume.Manifest{Entries: append(more,
+		volume.Entry{Name: "checkpoint", Mode: fs.ModeDir | 0o755}, volume.Entry{Name: "checkpoint/step", Mode: 0o644},
+		volume.Entry{Name: "out", Mode: fs.ModeDir | 0o755}, volume.Entry{Name: "out/result", Mode: 0o644})}
+	slices.SortFunc(m.Entries, func(a, b volume.Entry) int { return strings.Compare(a.Name, b.Name) })
+	s := &snapshotServer{rescueServer: rescueServer{rescuers: []uint64{1}}, manifest: m.Encode(false)}
+	mux := http.NewServeMux()
+	mux.Handle(joulev1connect.NewRunServiceHandler(s))
+	mux.Handle(joulev1connect.NewVolumeServiceHandler(s))
+	mux.HandleFunc("/manifest", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(s.manifest) })
+	const listSecrets = joulev1connect.SettlementServiceListSecretsProcedure
+	mux.Handle(listSecrets, connect.NewUnaryHandlerSimple(listSecrets, listBucketKey, connect.WithIdempotency(connect.IdempotencyNoSideEffects)))
+	s.addr = serveRegion(t, mux)
+	t.Chdir(t.TempDir())
+	return s
+}
+
+func listBucketKey(context.Context, *joulev1.ListSecretsRequest) (*joulev1.ListSecretsResponse, error) {
+	return &joulev1.ListSecretsResponse{Secrets: []*joulev1.Secret{{Name: "key", BucketKey: true}}}, nil
+}
+
+func (s *snapshotServer) TransferVolume(context.Context, *joulev1.TransferVolumeRequest) (*joulev1.VolumeStepResult, error) {
+	object := volume.Object{Upload: 1, MD5: md5.Sum(s.manifest), Size: uint32(len(s.manifest))}
+	return &joulev1.VolumeStepResult{
+		Snapshot: &joulev1.VolumeSnapshot{Id: 1, Manifest: object.String()},
+		Signed:   &joulev1.SignBucketRequestsResponse{Requests: []*joulev1.SignedBucketRequest{{Method: http.MethodGet, Url: s.addr + "/manifest"}}},
+	}, nil
+}
+
+// fetch gets the snapshot as a run with `--checkpoint state` does after a move.
+func (s *snapshotServer) fetch(t *testing.T, flags ...string) (checkpoint, out []string, err error) {
+	t.Helper()
+	var said strings.Builder
+	deps := command.Deps{Out: &said, Err: &said, RunJob: func(_ context.Context, o command.JobOptions) (string, int, error) {
+		checkpoint, out, err = o.FetchRescued("train", "first", nil)
+		return "train", 0, nil
+	}}
+	args := slices.Concat([]string{"joule", "--addr", s.addr, "run", "--checkpoint", "state"}, flags, []string{"alpine"})
+	exit := command.Main(t.Context(), deps, args)
+	if exit != 0 {
+		t.Fatalf("got exit code %d: %s", exit, &said)
+	}
+	return checkpoint, out, err
+}
+
+// wantResumable checks that the local checkpoint has both directories of the snapshot.
+func wantResumable(t *testing.T) {
+	t.Helper()
+	stage := t.TempDir()
+	testkit.NoError(t, batch.StageCheckpoint("state", stage))
+	for _, name := range []string{"checkpoint/step", "out/result"} {
+		_, err := os.Stat(filepath.Join(stage, name))
+		testkit.NoError(t, err)
+	}
+}
+
+func TestR6_ARescueNamesItsFiles(t *testing.T) {
+	checkpoint, out, err := serveSnapshot(t).fetch(t, "--out", "results")
+	if err != nil || !slices.Equal(checkpoint, []string{"step"}) || !slices.Equal(out, []string{"result"}) {
+		t.Errorf("got %q, %q and %v; want step and result", checkpoint, out, err)
+	}
+	wantResumable(t)
+}
+
+func TestR1_ARescuedCheckpointHasItsOutAlsoWithABucket(t *testing.T) {
+	_, _, err := serveSnapshot(t).fetch(t, "--out", "s3://lab/results", "--bucket-secret", "key")
+	testkit.NoError(t, err)
+	wantResumable(t)
+}
+
+func TestR1_ARescueReportsACheckpointWithoutItsOut(t *testing.T) {
+	s := serveSnapshot(t)
+	testkit.NoError(t, os.MkdirAll("state/.joule-out.tar.gz.new/in-the-way", 0o755))
+	if _, _, err := s.fetch(t, "--out", "results"); !errors.Is(err, batch.ErrOutNotSaved) {
+		t.Errorf("got %v, want %v", err, batch.ErrOutNotSaved)
+	}
+}
+
+type failingVolumes struct {
+	joulev1connect.UnimplementedVolumeServiceHandler
+}
+
+func (failingVolumes) ListVolumes(context.Context, *joulev1.ListVolumesRequest) (*joulev1.ListVolumesResponse, error) {
+	detail := &joulev1.Error{Reason: joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, Message: "the bucket fails"}
+	err := connect.NewError(connect.CodeUnavailable, errors.New(detail.Message))
+	err.AddDetail(testkit.Must(connect.NewErrorDetail(detail)))
+	return nil, err
+}
+
+func TestAFailingBucketsHintNamesTheOperator(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.Handle(joulev1connect.NewVolumeServiceHandler(failingVolumes{}))
+	var said strings.Builder
+	exit := command.Main(t.Context(), command.Deps{Out: &said, Err: &said}, []string{"joule", "--addr", serveRegion(t, mux), "volume", "list"})
+	if exit == 0 || !strings.Contains(said.String(), "the region's operator must fix it") {
+		t.Errorf("got exit code %d: %s", exit, &said)
+	}
+}
