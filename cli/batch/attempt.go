@@ -87,8 +87,9 @@ func (a *attempt) fetchRescued() {
 	if errors.Is(err, ErrOutNotSaved) {
 		a.filesErr = err
 	}
-	if err != nil {
-		a.results = append(a.results, out...) // so that the next attempt's results replace them
+	if err != nil { // the next attempt's files replace those that have arrived
+		a.checkpoint = append(a.checkpoint, checkpoint...)
+		a.results = append(a.results, out...)
 		return
 	}
 	a.filesErr = nil

@@ -122,3 +122,20 @@ func TestR1_NoAttemptResumesFromACheckpointWithoutItsOut(t *testing.T) {
 		}
 	})
 }
+
+func TestR1_TheNextCheckpointReplacesThatOfAnIncompleteRescue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var replaced []string
+		rescue := func(_, alloc string, previous []string) ([]string, []string, error) {
+			if alloc == "a" {
+				return []string{"step-1"}, nil, errors.New("a link was skipped")
+			}
+			replaced = previous
+			return nil, nil, nil
+		}
+		err := movedRun().runWithoutExec(t.Context(), &Spec{Out: t.TempDir(), FetchRescued: rescue})
+		if err != nil || !slices.Equal(replaced, []string{"step-1"}) {
+			t.Errorf("got %v and replaced %q, want step-1 replaced", err, replaced)
+		}
+	})
+}

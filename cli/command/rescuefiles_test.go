@@ -128,3 +128,27 @@ func TestAFailingBucketsHintNamesTheOperator(t *testing.T) {
 		t.Errorf("got exit code %d: %s", exit, &said)
 	}
 }
+
+func TestR1_ASkippedLinkLeavesARescueResumable(t *testing.T) {
+	for _, dir := range []string{"out", "checkpoint"} {
+		t.Run(dir, func(t *testing.T) {
+			s := serveSnapshot(t, volume.Entry{Name: dir + "/data", Mode: fs.ModeSymlink, Link: "/in/data"})
+			_, _, err := s.fetch(t, "--out", "results")
+			if err == nil || !strings.Contains(err.Error(), "no links") || errors.Is(err, batch.ErrOutNotSaved) {
+				t.Errorf("got %v, want only the skipped link", err)
+			}
+			wantResumable(t)
+		})
+	}
+}
+
+func TestR1_TheLocalCheckpointStaysIfOutDoesNotArrive(t *testing.T) {
+	s := serveSnapshot(t)
+	_, _, err := s.fetch(t, "--out", "results")
+	testkit.NoError(t, err)
+	testkit.NoError(t, os.WriteFile("file", nil, 0o600))
+	if _, _, err := s.fetch(t, "--out", "file/results"); err == nil || errors.Is(err, batch.ErrOutNotSaved) {
+		t.Errorf("got %v, want only the failure of --out", err)
+	}
+	wantResumable(t)
+}

@@ -142,13 +142,18 @@ func (vs *volumes) get(m volume.Mount, c *volume.Copy) (*joulev1.VolumeSnapshot,
 	}
 	refused, err := v.Get(vs.in.CLI.Context, c)
 	if err == nil && len(refused) > 0 {
-		err = fmt.Errorf("all files were copied, but no links that could lead out of the directory: %.500q", someOf(refused))
+		err = fmt.Errorf("%w: %.500q", errLinksSkipped, someOf(refused))
 	}
 	if err != nil {
 		return v.Head, frame.Failf(exitIncomplete, "", "%s: snapshot %d, written by %s: %w", c.Dir, v.Head.Id, writerOf(v.Head), err)
 	}
 	return v.Head, nil
 }
+
+var errLinksSkipped = errors.New("all files were copied, but no links that could lead out of the directory")
+
+// lacksFiles reports whether an error of get means more than skipped links.
+func lacksFiles(err error) bool { return err != nil && !errors.Is(err, errLinksSkipped) }
 
 // exitIncomplete is the exit code of `joule run` for files that didn't arrive whole.
 const exitIncomplete = 123

@@ -257,12 +257,18 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	if run.to.Checkpoint == "" || sound.Snapshot == 0 || sound.Snapshot == run.to.Fetched {
 		return err
 	}
-	err = errors.Join(err, vs.getCheckpoint(run, sound))
 	needsOut := (outDir != "" || run.to.HasBucketOut) && !run.hasSucceeded // rule B4
-	if err == nil && needsOut {
-		err = vs.saveOutOfCheckpoint(run, sound, last, results)
+	// If /out has failed, the previous checkpoint stays, with its own /out.
+	if needsOut && lacksFiles(err) {
+		return err
 	}
-	if err != nil && needsOut {
+	checkpointErr := vs.getCheckpoint(run, sound)
+	var saveErr error
+	if needsOut && !lacksFiles(checkpointErr) {
+		saveErr = vs.saveOutOfCheckpoint(run, sound, last, results)
+	}
+	err = errors.Join(err, checkpointErr, saveErr)
+	if needsOut && (lacksFiles(checkpointErr) || saveErr != nil) {
 		err = errors.Join(err, batch.ErrOutNotSaved)
 	}
 	if err == nil {
@@ -290,12 +296,16 @@ func (vs *volumes) getDir(run *endedRun, m volume.Mount, c *volume.Copy) error {
 // getCheckpoint replaces the local checkpoint.
 func (vs *volumes) getCheckpoint(run *endedRun, m volume.Mount) error {
 	checkpoint := &volume.Copy{Dir: run.to.Checkpoint, Under: bucket.Checkpoint, Skip: batch.IsSavedOut}
-	if err := vs.getDir(run, m, checkpoint); err != nil {
-		return err
+	getErr := vs.getDir(run, m, checkpoint)
+	if lacksFiles(getErr) {
+		return getErr
 	}
 	previous := run.to.CheckpointNames
 	run.to.CheckpointNames = checkpoint.Names
-	return batch.PruneCheckpoint(run.to.Checkpoint, previous, checkpoint.Names)
+	if err := batch.PruneCheckpoint(run.to.Checkpoint, previous, checkpoint.Names); err != nil {
+		return err
+	}
+	return getErr
 }
 
 // saveOutOfCheckpoint gives the local checkpoint the /out of its own snapshot. results has that of the last one.
@@ -307,8 +317,12 @@ func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last volume.Mount, 
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
 		results = &volume.Copy{Dir: dir, Under: bucket.Out}
-		if _, err := vs.get(sound, results); err != nil {
+		_, err = vs.get(sound, results)
+		if lacksFiles(err) {
 			return err
+		}
+		if err != nil {
+			vs.in.Hint("%s: the checkpoint's copy of /out: %v", run.name, err)
 		}
 	}
 	return batch.SaveOut(run.to.Checkpoint, results.Dir, results.Names)

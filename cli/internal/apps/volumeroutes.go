@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -143,6 +144,9 @@ func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) aft
 			return nil, nil, err
 		}
 		err = vs.fetchDirs(run, run.to.Out)
+		if errors.Is(err, errLinksSkipped) { // the next attempt resumes without them
+			in.Hint("%s: %v", job, err)
+		}
 		return run.to.CheckpointNames, run.outNames, err
 	}
 	return func(hasSucceeded bool) error {
