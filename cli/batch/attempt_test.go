@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -137,5 +138,20 @@ func TestR1_TheNextCheckpointReplacesThatOfAnIncompleteRescue(t *testing.T) {
 		if err != nil || !slices.Equal(replaced, []string{"step-1"}) {
 			t.Errorf("got %v and replaced %q, want step-1 replaced", err, replaced)
 		}
+	})
+}
+
+func TestR4_FetchingARescueIsNoWaitForAHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := movedRun()
+		n.allocs[1][1] = deadAlloc(2, "run", &api.TaskEvent{Type: api.TaskTerminated, Message: "joule run was away (code: no_client)"})
+		n.resubmitted = deadAlloc(3, "run", &api.TaskEvent{Type: api.TaskTerminated})
+		n.allocs[0][0].ClientStatus = api.AllocClientStatusRunning
+		n.allocs[0][0].DesiredStatus = api.AllocDesiredStatusRun
+		rescue := func(string, string, []string) ([]string, []string, error) {
+			time.Sleep(2 * time.Minute)
+			return nil, nil, nil
+		}
+		testkit.NoError(t, n.runWithoutExec(t.Context(), &Spec{Out: t.TempDir(), MaxWait: time.Minute, FetchRescued: rescue}))
 	})
 }

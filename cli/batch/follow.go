@@ -227,6 +227,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	f.events.Emit(events.Placement, events.Fields{"host": a.NodeName})
 	f.attempt = f.startAttempt(ctx, a.ID)
 	f.backoff, f.retryAt = 0, time.Time{}
+	f.waitingSince = time.Now()
 	if hasEnded(a) {
 		f.attempt.taskEnded()
 	}
