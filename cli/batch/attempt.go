@@ -47,34 +47,34 @@ func (a *attempt) finish() error {
 	return nil
 }
 
-// handOver is finish for an attempt that another one replaces. The files that arrive are those from which the next one resumes.
+// handOver collects the files of a replaced attempt, from which the next one resumes.
 func (a *attempt) handOver() error {
 	a.collectFiles()
 	a.hasFiles = a.filesErr == nil
 	if errors.Is(a.filesErr, ErrOutNotSaved) {
-		return failure(exitIncomplete, "%s was stopped, because it can't resume", a.name)
+		return failure(exitIncomplete, "%s was stopped, because its checkpoint didn't arrive at a move", a.name)
 	}
 	return nil
 }
 
 func (a *attempt) collectFiles() {
-	isLost := a.awaitWorkers()
+	defer a.cancel()
+	if isLost := a.running.Err() == nil; isLost {
+		a.cancel()
+	}
+	a.workers.Wait()
 	switch {
 	case !a.mayHaveRun && a.hasFiles:
 		a.filesErr = nil
-	case a.mayHaveRun && a.filesErr != nil && !isLost:
+	case a.mayHaveRun && a.filesErr != nil:
 		a.fetchRescued()
 	}
 }
 
-func (a *attempt) awaitWorkers() (isLost bool) {
-	defer a.cancel()
-	isLost = a.running.Err() == nil
-	if isLost {
-		a.cancel()
+func (a *attempt) noteEntries() {
+	if a.spec.NoteEntries != nil {
+		a.spec.NoteEntries(a.checkpoint, a.results)
 	}
-	a.workers.Wait()
-	return isLost
 }
 
 // fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.

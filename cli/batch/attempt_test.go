@@ -22,6 +22,9 @@ import (
 
 // RoundTrip serves a client in virtual time.
 func (n *fakeNomad) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
 	answer := httptest.NewRecorder()
 	n.ServeHTTP(answer, r)
 	return answer.Result(), nil
@@ -147,11 +150,39 @@ func TestR4_FetchingARescueIsNoWaitForAHost(t *testing.T) {
 		n.allocs[1][1] = deadAlloc(2, "run", &api.TaskEvent{Type: api.TaskTerminated, Message: "joule run was away (code: no_client)"})
 		n.resubmitted = deadAlloc(3, "run", &api.TaskEvent{Type: api.TaskTerminated})
 		n.allocs[0][0].ClientStatus = api.AllocClientStatusRunning
-		n.allocs[0][0].DesiredStatus = api.AllocDesiredStatusRun
 		rescue := func(string, string, []string) ([]string, []string, error) {
-			time.Sleep(2 * time.Minute)
+			time.Sleep(2 * outageMax)
 			return nil, nil, nil
 		}
 		testkit.NoError(t, n.runWithoutExec(t.Context(), &Spec{Out: t.TempDir(), MaxWait: time.Minute, FetchRescued: rescue}))
+	})
+}
+
+func TestR3_ARescueIsFetchedAfterNomadHasForgottenItsTask(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		isFetched := false
+		rescue := func(string, string, []string) ([]string, []string, error) {
+			isFetched = true
+			return nil, nil, nil
+		}
+		f := &follower{submission: &submission{spec: &Spec{FetchRescued: rescue}}}
+		a := &attempt{follower: f, mayHaveRun: true, filesErr: io.EOF}
+		a.running, a.cancel = context.WithCancel(t.Context())
+		if err := a.finish(); err != nil || !isFetched {
+			t.Errorf("got %v, fetched: %v", err, isFetched)
+		}
+	})
+}
+
+func TestR6_TheFirstCopyReplacesTheCheckpointThatWasSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		testkit.WriteFile(t, dir+"/step-1", "")
+		testkit.NoError(t, errors.Join(os.Symlink("step-1", dir+"/last"), os.Symlink("/data", dir+"/never-returns")))
+		var replaced []string
+		_ = movedRun().runWithoutExec(t.Context(), &Spec{Checkpoint: dir, NoteEntries: func(checkpoint, _ []string) { replaced = checkpoint }})
+		if want := []string{"last", "step-1"}; !slices.Equal(replaced, want) {
+			t.Errorf("got %q, want %q", replaced, want)
+		}
 	})
 }

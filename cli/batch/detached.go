@@ -22,10 +22,11 @@ var ErrOutNotSaved = errors.New("the local checkpoint may lack its copy of /out"
 // IsSavedOut reports whether a name in a local checkpoint is that of its copy of /out, which isn't part of /checkpoint.
 func IsSavedOut(name string) bool { return name == savedOutFile || name == newSavedOutFile }
 
-// CheckpointNames lists the entries of a local checkpoint.
+// CheckpointNames lists the entries of a local checkpoint that come back unless the task deletes them.
 func CheckpointNames(dir string) (names []string, _ error) {
 	_, err := dirstream.Survey(dir, func(name string, _ fs.FileInfo) {
-		if !IsSavedOut(name) {
+		target, notLink := os.Readlink(filepath.Join(dir, name))
+		if !IsSavedOut(name) && (notLink != nil || filetree.IsInner(name, filepath.ToSlash(target))) {
 			names = append(names, name)
 		}
 	})
@@ -66,6 +67,9 @@ func packing(dir string, omit []string) io.ReadCloser {
 func PruneCheckpoint(dir string, previous, current []string) error {
 	return prune(dir, append(slices.Clip(previous), savedOutFile), current)
 }
+
+// PruneResults removes the entries of an earlier attempt's results that the last attempt's lack.
+func PruneResults(dir string, previous, current []string) error { return prune(dir, previous, current) }
 
 // SaveOut stores the named entries of the directory out as a local checkpoint's copy of /out.
 func SaveOut(dir, out string, names []string) error {

@@ -116,6 +116,8 @@ func (f *follower) poll(run context.Context) error {
 			return err
 		}
 	}
+	ctx, cancel = context.WithTimeout(run, callTimeout) // a replaced attempt's files may have taken long
+	defer cancel()
 	switch {
 	case f.record.HasEnded():
 		if began && last.DesiredStatus != api.AllocDesiredStatusRun { // Nomad may have placed a replacement, which has nothing left to do

@@ -41,7 +41,7 @@ func TestAnAttachedRunsFilesComeThroughTheRegion(t *testing.T) {
 
 	// The first attempt ends as one does whose client is away. Its client then submits the job again.
 	const missesClient = "[ -e /checkpoint/tried ] && exit; : >/checkpoint/tried; : >/local/" + batchinit.NoClientFile + "; exit 125"
-	c.inDir(c.dir, 0, "joule run was away", run("missed", missesClient)...)
+	c.inDir(c.dir, 0, "got no files from joule run", run("missed", missesClient)...)
 
 	wake = c.fallAsleep(run("stopped-asleep", "echo 3 >/out/late; echo begun; exec sleep 3600"))
 	c.types(0, "", "stop", "stopped-asleep")

@@ -3,6 +3,8 @@ package batchinit
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strconv"
 	"time"
 )
@@ -36,10 +38,14 @@ func (f Files) awaitStart(c Config, control *listener) error {
 		control.await(control.start, startAloneAfter)
 		return nil
 	}
-	if (c.AwaitStart || wantsInput) && !control.await(control.start, idleTimeout) {
-		return errors.Join(fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout), f.writeJSON(NoClientFile, true))
+	if !c.AwaitStart && !wantsInput {
+		return nil
 	}
-	return nil
+	_ = f.writeJSON(NoClientFile, true) // without it, the run ends instead of waiting for its client
+	if !control.await(control.start, idleTimeout) {
+		return fmt.Errorf("joule run sent nothing for %v: the command was not started", idleTimeout)
+	}
+	return os.RemoveAll(filepath.Join(f.TaskDir, NoClientFile))
 }
 
 // awaitRelease waits while the client fetches the results, and records the outcome for awaitFetch.

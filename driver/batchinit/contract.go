@@ -26,7 +26,7 @@ const (
 	// With Config.ClientHasInput, one of these files appears there before the command starts.
 	InputLoadedFile = ".joule-input-loaded" // /in has come from the bucket
 	InputWantedFile = ".joule-input-wanted" // the init waits for Put and Start
-	// NoClientFile tells the init's ExitAbandoned from a command's own exit code 125.
+	// NoClientFile exists while the init waits for the client's files, and stays if the task ends meanwhile.
 	NoClientFile = ".joule-no-client"
 )
 

@@ -40,11 +40,12 @@ func keptMounts(req *hostapi.StartRequest) (volume.Mounts, error) {
 }
 
 // reasonOfExit returns why hostd has stopped a task, or that its init has waited in vain for `joule run`; otherwise "".
-func reasonOfExit(rec *record, code int) string {
-	if rec.StopReason != "" || code != batchinit.ExitAbandoned || !hasMarker(&rec.Request, batchinit.NoClientFile) {
+func (t *task) reasonOfExit(rec *record, code int) string {
+	hasGivenUp := code == batchinit.ExitAbandoned || t.signalled.Load()
+	if rec.StopReason != "" || !hasGivenUp || !hasMarker(&rec.Request, batchinit.NoClientFile) {
 		return rec.StopReason
 	}
-	return startcode.Wrap(errors.New("joule run was away, so the command was not started"), startcode.NoClient).Error()
+	return startcode.Wrap(errors.New("the last attempt got no files from joule run, and didn't start the command"), startcode.NoClient).Error()
 }
 
 // hasMarker reports whether a task's init has made a file. It doesn't open the file, which the task controls.

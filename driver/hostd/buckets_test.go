@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/testkit"
 )
@@ -27,5 +28,16 @@ func TestR4_AnExitSaysThatTheClientWasAway(t *testing.T) {
 		if (startcode.Of(reason) == startcode.NoClient) != c.want {
 			t.Errorf("%+v: got the reason %q", c, reason)
 		}
+	}
+}
+
+func TestR3_AStoppedTaskSaysThatItHadNoFilesYet(t *testing.T) {
+	r, req := newRig(t).start(), request(1)
+	req.LocalDir = t.TempDir()
+	r.run(req)
+	testkit.NoError(t, os.WriteFile(filepath.Join(req.LocalDir, batchinit.NoClientFile), nil, 0o600))
+	testkit.Must(r.client.Stop(t.Context(), req.ID, &hostapi.StopRequest{}))
+	if reason := testkit.Must(r.client.Wait(t.Context(), req.ID)).Exit.Reason; startcode.Of(reason) != startcode.NoClient {
+		t.Errorf("got the reason %q", reason)
 	}
 }

@@ -86,6 +86,10 @@ func (f *Facts) judgeAttempt(attempt *joulev1.RunAttempt) {
 		return
 	}
 	attempt.Cause, attempt.Detail = causeWithoutExit(a, hasStarted)
+	hadNoClient := func(e *api.TaskEvent) bool { return e != nil && startcode.Of(e.Message) == startcode.NoClient }
+	if !WasLost(a) && slices.ContainsFunc(state.Events, hadNoClient) {
+		attempt.ExitCode = new(int32(exitStopped))
+	}
 }
 
 // causeWithoutExit says why an allocation has ended whose command didn't.
@@ -144,7 +148,7 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 
 // missedClient reports whether an attempt has waited in vain for `joule run`. No other stopped attempt has an exit code.
 func missedClient(attempt *joulev1.RunAttempt) bool {
-	return attempt.Cause == joulev1.RunCauseStopped && attempt.ExitCode != nil
+	return stateAfter(attempt) == joulev1.RunStopped && attempt.ExitCode != nil
 }
 
 func (f *Facts) judgeExit(attempt *joulev1.RunAttempt, end *api.TaskEvent) {

@@ -138,10 +138,12 @@ func isFinal(attempt *joulev1.RunAttempt) bool {
 }
 
 // decisive returns the attempt that decides a run's state: the newest since the last retry. But if a command has ended
-// by itself, Nomad may still place a replacement, which never starts.
+// by itself, Nomad may still place a replacement, which never starts. Nor does the end of such a replacement end a run whose
+// task is still saving its files.
 func decisive(run *joulev1.Run) (last *joulev1.RunAttempt) {
 	for _, attempt := range run.Attempts {
-		isNeedless := isFinal(last) && attempt.StartedUnixMs == 0
+		isOutlived := hasStarted(last) && last.Cause == "" && attempt.Cause != ""
+		isNeedless := (isFinal(last) || isOutlived) && !hasStarted(attempt)
 		if attempt.Retry == run.Retries && !isNeedless {
 			last = attempt
 		}

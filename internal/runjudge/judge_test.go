@@ -186,16 +186,19 @@ func TestARunWithStandardInputFailsWithItsHost(t *testing.T) {
 // The first attempt has saved its files at a drain. Its replacement has waited for a client that sleeps.
 func TestR4_AnAttemptThatMissesItsClientLosesNothing(t *testing.T) {
 	cutOff := ended(killing, exit(0))
-	missed := stoppedByHost("joule run was away (code: no_client)")
+	noClient := &api.TaskEvent{Type: api.TaskTerminated, Message: "no files (code: no_client)"}
+	missed := ended(noClient)
 	for name, c := range map[string]struct {
 		second              api.AllocationListStub
 		readsStdin, isAwake bool
 		want                string
 	}{
-		"the client wakes":    {second: missed, isAwake: true, want: "waiting "},
-		"the client is gone":  {second: missed, want: "stopped stopped"},
-		"standard input":      {second: missed, readsStdin: true, isAwake: true, want: "stopped moved"},
-		"the client stops it": {second: stoppedByNomad(cutOff, ""), readsStdin: true, want: "stopped moved"},
+		"the client wakes":        {second: missed, isAwake: true, want: "waiting "},
+		"the client is gone":      {second: missed, want: "stopped stopped"},
+		"it is stopped meanwhile": {second: stoppedByNomad(ended(killing, noClient), ""), want: "stopped stopped"},
+		"it is drained too":       {second: drained(ended(killing, noClient)), want: "stopped moved"},
+		"standard input":          {second: missed, readsStdin: true, isAwake: true, want: "stopped moved"},
+		"the client stops it":     {second: stoppedByNomad(cutOff, ""), readsStdin: true, want: "stopped moved"},
 	} {
 		f := factsOf(allocs{drained(cutOff), c.second})
 		f.Detached, f.ReadsStdin = false, c.readsStdin
@@ -211,5 +214,15 @@ func TestR4_AnAttemptThatMissesItsClientLosesNothing(t *testing.T) {
 		if run.Files.SavedUnixMs != 7 || run.Files.WritesLost || run.Files.Complete != run.HasEnded() || run.Attempts[1].Files.Complete {
 			t.Errorf("%s: got %v, want the first attempt's files", name, run)
 		}
+	}
+}
+
+func TestR3_AStoppedRunLastsWhileItsDrainedTaskSaves(t *testing.T) {
+	saving := drained(ended(killing, exit(0)))
+	saving.ClientStatus = api.AllocClientStatusRunning
+	f, run := factsOf(allocs{saving, stoppedByNomad(ended(killing), "")}), &joulev1.Run{}
+	f.Job = Withdrawn
+	if Judge(run, f).Alloc.ID != "0" || run.HasEnded() {
+		t.Errorf("got %v, want the first attempt to go on", run)
 	}
 }

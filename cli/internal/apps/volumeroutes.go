@@ -127,7 +127,12 @@ func regionHasBucket(in *frame.Invocation, o *frame.JobOptions, name string) boo
 
 // prepareRescue lets the host store the results that this process doesn't fetch in time, as when its machine sleeps (rule R3).
 func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) afterRun {
-	destination{Out: run.to.Out}.remember(in, run.mount.Name) // for `joule wait`, if this process is killed
+	o.NoteEntries = func(checkpoint, out []string) { // for `joule wait`, if this process is killed
+		noted := run.to
+		noted.CheckpointNames, noted.OutNames = checkpoint, out
+		noted.remember(in, run.mount.Name)
+	}
+	o.NoteEntries(nil, nil)
 	wasNeeded := false
 	o.RescueVolume = run.mount.String()
 	o.RegionHasBucket = regionHasBucket(in, o, run.mount.Name)
