@@ -367,3 +367,31 @@ func TestM18_AnEarlierRemedyDoesNotCountAsWithdrawn(t *testing.T) {
 	s.chargeBack("card", 50)
 	s.wantCents(9600)
 }
+
+func TestM18_ALateChargebackPassesOverAnotherCardsFinedLease(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L1000 L1000")
+	s.deposit("first", 50, 1)
+	s.deposit("card", 50, 60)
+	s.spend("dc-1", 50)
+	fined := s.spend("dc-1", 50)
+	s.wait(2)
+	s.convict(fined)
+	s.chargeBack("first", 50)
+	s.wantCents(9700)
+}
+
+func TestM18_AnEarlierLeasesCorrectionDoesNotPayForAChargeback(t *testing.T) {
+	s := newTrader(t)
+	s.playAll("L1000 L1000")
+	s.deposit("transfer", 50, 0)
+	earlier := s.spend("dc-1", 50)
+	s.wait(5)
+	s.playAll("X1000")
+	s.deposit("card", 50, 60)
+	s.spend("dc-1", 50)
+	s.must(&ledger.RestrictPayouts{Customer: "acme", Ref: ledger.EarningsRefPrefix + "west-dc"})
+	s.must(s.correction(earlier, 490*joule))
+	s.chargeBack("card", 50)
+	s.wantCents(9800)
+}

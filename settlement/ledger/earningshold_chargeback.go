@@ -38,7 +38,7 @@ func (l *Ledger) holdAfterReversal(before beforeReversal, deposit uint64) {
 	deposited, _ := l.dated(deposit) // 0 if that is too long ago to know
 	// What was at risk before lacks its hold only if an operator has released it, not if a correction has recovered it.
 	released := unheld
-	for _, lease := range l.leasesOpenSince(id, 0) {
+	for _, lease := range l.leasesOpenSince(id, deposited) {
 		released -= min(released, l.recovered(lease))
 	}
 	lacking = min(lacking, max(spent-before.spent, released))

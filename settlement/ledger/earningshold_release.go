@@ -104,7 +104,7 @@ func (l *Ledger) takeFromHolds(le leaseEarnings, taken leasePart) (ended earning
 			continue
 		}
 		released := min(charged, h.Charged-h.Unconverted)
-		ended.add(EarningsHold{Customer: h.Customer, Supplier: supplier, Reason: h.Reason, Until: h.Until,
+		ended.add(EarningsHold{Customer: h.Customer, Supplier: supplier, Reason: h.Reason, Until: h.Until, Origin: h.Origin,
 			Charged: released, Amount: scaleUp(taken.paid, released, taken.charged)})
 		charged -= released
 		holds[i].Charged -= released
