@@ -71,12 +71,6 @@ func (a *attempt) collectFiles() {
 	}
 }
 
-func (a *attempt) noteEntries() {
-	if a.spec.NoteEntries != nil {
-		a.spec.NoteEntries(a.checkpoint, a.results)
-	}
-}
-
 // fetchRescued takes the files that didn't arrive from the region's bucket, where the host has put them before its task ended.
 // If that fails too, the first error stands, and the task's log names the volume.
 func (a *attempt) fetchRescued() {

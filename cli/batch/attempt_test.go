@@ -174,15 +174,11 @@ func TestR3_ARescueIsFetchedAfterNomadHasForgottenItsTask(t *testing.T) {
 	})
 }
 
-func TestR6_TheFirstCopyReplacesTheCheckpointThatWasSent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		testkit.WriteFile(t, dir+"/step-1", "")
-		testkit.NoError(t, errors.Join(os.Symlink("step-1", dir+"/last"), os.Symlink("/data", dir+"/never-returns")))
-		var replaced []string
-		_ = movedRun().runWithoutExec(t.Context(), &Spec{Checkpoint: dir, NoteEntries: func(checkpoint, _ []string) { replaced = checkpoint }})
-		if want := []string{"last", "step-1"}; !slices.Equal(replaced, want) {
-			t.Errorf("got %q, want %q", replaced, want)
-		}
-	})
+func TestR6_ALinkThatCannotReturnIsNotPruned(t *testing.T) {
+	dir := t.TempDir()
+	testkit.WriteFile(t, dir+"/step-1", "")
+	testkit.NoError(t, os.Symlink("step-1", dir+"/last"), os.Symlink("/data", dir+"/never-returns"))
+	if got, want := testkit.Must(CheckpointNames(dir)), []string{"last", "step-1"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
 }

@@ -65,7 +65,6 @@ func (a *attempt) saveCheckpoint(ctx context.Context, request batchinit.SaveRequ
 			}
 			previous := a.checkpoint
 			refused, a.checkpoint = got.Refused, got.Names
-			a.noteEntries()
 			return prune(dir, previous, got.Names)
 		},
 	}

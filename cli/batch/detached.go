@@ -68,9 +68,6 @@ func PruneCheckpoint(dir string, previous, current []string) error {
 	return prune(dir, append(slices.Clip(previous), savedOutFile), current)
 }
 
-// PruneResults removes the entries of an earlier attempt's results that the last attempt's lack.
-func PruneResults(dir string, previous, current []string) error { return prune(dir, previous, current) }
-
 // SaveOut stores the named entries of the directory out as a local checkpoint's copy of /out.
 func SaveOut(dir, out string, names []string) error {
 	isNamed := filetree.OneOf(names)

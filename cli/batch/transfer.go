@@ -54,10 +54,6 @@ func (a *attempt) start(ctx context.Context) error {
 	} else if !a.spec.transfers() {
 		return nil
 	}
-	if isLocal(a.spec.Checkpoint) {
-		a.checkpoint, _ = CheckpointNames(a.spec.Checkpoint) // sending it reports an error
-	}
-	a.noteEntries()
 	for _, d := range dirs {
 		if d.sent {
 			if err := retry(ctx, func() error { return a.send(ctx, d) }); err != nil {

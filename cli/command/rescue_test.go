@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/internal/testkit"
@@ -21,8 +20,7 @@ import (
 type rescueServer struct {
 	joulev1connect.UnimplementedRunServiceHandler
 	joulev1connect.UnimplementedVolumeServiceHandler
-	rescuers []uint64 // the leases of snapshots 1, 2 and so on
-	savedAt  time.Time
+	rescuers []uint64      // the leases of snapshots 1, 2 and so on
 	read     atomic.Uint64 // the snapshot that the client has asked for
 }
 
@@ -36,7 +34,7 @@ func (*rescueServer) ListRuns(context.Context, *joulev1.ListRunsRequest) (*joule
 func (s *rescueServer) ListVolumes(context.Context, *joulev1.ListVolumesRequest) (*joulev1.ListVolumesResponse, error) {
 	v := &joulev1.Volume{}
 	for i, lease := range s.rescuers {
-		v.Snapshots = append(v.Snapshots, &joulev1.VolumeSnapshot{Id: uint64(i + 1), LeaseId: lease, CreatedUnixMs: s.savedAt.UnixMilli()})
+		v.Snapshots = append(v.Snapshots, &joulev1.VolumeSnapshot{Id: uint64(i + 1), LeaseId: lease})
 	}
 	return &joulev1.ListVolumesResponse{Volumes: []*joulev1.Volume{v}}, nil
 }

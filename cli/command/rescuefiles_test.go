@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -152,30 +151,4 @@ func TestR1_TheLocalCheckpointStaysIfOutDoesNotArrive(t *testing.T) {
 		t.Errorf("got %v, want only the failure of --out", err)
 	}
 	wantResumable(t)
-}
-
-// The killed client has left an entry "old" in both directories, and the user has added "mine".
-func TestR3_WaitFinishesAKilledClientsFetch(t *testing.T) {
-	for savedAgo, want := range map[time.Duration]string{
-		-time.Hour: "results/mine results/result state/mine state/step",
-		time.Hour:  "results/mine results/old results/result state/mine state/old", // a later run may have written them
-	} {
-		s := serveSnapshot(t)
-		s.rescuers, s.savedAt = []uint64{2}, time.Now().Add(-savedAgo)
-		for _, name := range []string{"results/old", "results/mine", "state/old", "state/mine"} {
-			testkit.NoError(t, os.MkdirAll(name, 0o755))
-		}
-		var said strings.Builder
-		cache := t.TempDir()
-		deps := command.Deps{Out: &said, Err: &said, CacheDir: cache, RunJob: func(_ context.Context, o command.JobOptions) (string, int, error) {
-			o.NoteEntries([]string{"old"}, []string{"old"})
-			name, _, _ := strings.Cut(o.RescueVolume, ":")
-			return "train", 1, os.Rename(cache+"/results/"+name, cache+"/results/run.1.results") // as the server's record names it
-		}}
-		command.Main(t.Context(), deps, []string{"joule", "--addr", s.addr, "run", "--checkpoint", "state", "--out", "results", "alpine"})
-		exit := command.Main(t.Context(), deps, []string{"joule", "--addr", s.addr, "wait", "train"})
-		if got := strings.Join(testkit.Must(filepath.Glob("*/*")), " "); exit != 0 || got != want {
-			t.Errorf("got exit code %d and %q, want %q: %s", exit, got, want, &said)
-		}
-	}
 }

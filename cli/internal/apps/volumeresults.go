@@ -16,7 +16,6 @@ import (
 	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
-	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -30,7 +29,6 @@ type destination struct {
 	HasBucketOut    bool // --out is a URL, but an unfinished run's checkpoint needs its copy of /out all the same
 
 	CheckpointNames []string // the entries that were sent, or last fetched
-	OutNames        []string // the entries that an attached run has fetched from an earlier attempt
 	Fetched         uint64   // the snapshot that Checkpoint has got; a later run may have changed the directory since
 }
 
@@ -128,7 +126,6 @@ func (r *runRecords) fetchResults(name string) error {
 		ended.mustHaveFiles = ended.hasSucceeded
 		if job.Meta[volume.RescueMeta] != "" {
 			ended.mustHaveFiles, ended.rescuedBy = false, lastLease(run)
-			ended.mayBeOutdated = true
 			ended.seemsFetched = run.Files.GetDetail() == ""
 			if ended.rescuedBy == 0 {
 				continue
@@ -170,7 +167,6 @@ type endedRun struct {
 	rescuedBy     uint64 // for an attached run, the only lease whose snapshots count
 	seemsFetched  bool   // its host has reported nothing unusual
 	keepsNewer    bool   // files that have changed here since its last snapshot stay
-	mayBeOutdated bool   // it was attached, so its own client or a later run may have written the local checkpoint since
 
 	outNames []string // the entries that fetchDirs has fetched of /out
 }
@@ -233,7 +229,6 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	}
 	last, sound := run.mount, run.mount
 	results := &volume.Copy{Dir: outDir, Under: bucket.Out}
-	var savedAt time.Time
 	for _, v := range found.GetVolumes() {
 		for _, s := range v.Snapshots {
 			if run.rescuedBy != 0 && s.LeaseId != run.rescuedBy {
@@ -242,8 +237,8 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 			if s.LeaseId != 0 || run.hasSucceeded { // otherwise it is the checkpoint that was sent from here
 				last.Snapshot = max(last.Snapshot, s.Id)
 			}
-			if s.Id == last.Snapshot {
-				savedAt = time.UnixMilli(s.CreatedUnixMs)
+			if s.Id == last.Snapshot && run.keepsNewer {
+				results.KeepAfter = time.UnixMilli(s.CreatedUnixMs)
 			}
 			if !s.Salvaged {
 				sound.Snapshot = s.Id
@@ -256,21 +251,10 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	if last.Snapshot == 0 {
 		return nil
 	}
-	if run.keepsNewer {
-		results.KeepAfter = savedAt
-	}
 	run.to.remember(vs.in, run.mount.Name) // first, so that a download that breaks off can be repeated
-	replacesEarlier := len(run.to.OutNames) > 0 && outDir == run.to.Out && !hasChangedAfter(outDir, savedAt)
 	err = vs.getDir(run, last, results)
 	run.outNames = results.Names
-	if err == nil && replacesEarlier {
-		err = batch.PruneResults(outDir, run.to.OutNames, results.Names)
-	}
 	if run.to.Checkpoint == "" || sound.Snapshot == 0 || sound.Snapshot == run.to.Fetched {
-		return err
-	}
-	if run.mayBeOutdated && hasChangedAfter(run.to.Checkpoint, savedAt) {
-		vs.in.Hint("%s: %s stays as it is, because it has changed since the run's last checkpoint", run.name, run.to.Checkpoint)
 		return err
 	}
 	needsOut := (outDir != "" || run.to.HasBucketOut) && !run.hasSucceeded // rule B4
@@ -292,15 +276,6 @@ func (vs *volumes) fetchDirs(run *endedRun, outDir string) error {
 	}
 	run.to.remember(vs.in, run.mount.Name)
 	return err
-}
-
-// hasChangedAfter reports whether an entry of a local directory is newer than a time.
-func hasChangedAfter(dir string, at time.Time) (hasChanged bool) {
-	_ = filetree.Walk(dir, nil, func(e filetree.Entry) error { // the fetch reports a directory that can't be read
-		hasChanged = hasChanged || e.Info.ModTime().After(at)
-		return nil
-	})
-	return hasChanged
 }
 
 // getDir fetches one of a run's directories, if it has a place here.

@@ -127,12 +127,7 @@ func regionHasBucket(in *frame.Invocation, o *frame.JobOptions, name string) boo
 
 // prepareRescue lets the host store the results that this process doesn't fetch in time, as when its machine sleeps (rule R3).
 func prepareRescue(in *frame.Invocation, o *frame.JobOptions, run *endedRun) afterRun {
-	o.NoteEntries = func(checkpoint, out []string) { // for `joule wait`, if this process is killed
-		noted := run.to
-		noted.CheckpointNames, noted.OutNames = checkpoint, out
-		noted.remember(in, run.mount.Name)
-	}
-	o.NoteEntries(nil, nil)
+	destination{Out: run.to.Out}.remember(in, run.mount.Name) // for `joule wait`, if this process is killed
 	wasNeeded := false
 	o.RescueVolume = run.mount.String()
 	o.RegionHasBucket = regionHasBucket(in, o, run.mount.Name)

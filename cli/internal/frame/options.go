@@ -83,8 +83,6 @@ type JobSpec struct {
 	// FetchRescued fetches an allocation's results from RescueVolume. It is given the entries that the local checkpoint has from the task,
 	// and returns the entries that it has fetched.
 	FetchRescued func(job, alloc string, checkpointNames []string) (checkpoint, out []string, _ error)
-	// NoteEntries is told which entries of the local directories the next fetch replaces. It may be nil.
-	NoteEntries func(checkpoint, out []string)
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
 	InSkip func(name string) bool
 
