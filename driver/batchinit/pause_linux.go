@@ -47,7 +47,8 @@ func descendants(root int) (found []process) {
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		if state, parent := readStat("/proc/" + e.Name()); state != 'X' && state != 'Z' {
+		state, parent := readStat("/proc/" + e.Name()) // of the main thread, which may end first
+		if !strings.ContainsRune(endedStates, state) || len(process{pid}.threadsNotIn(endedStates)) > 0 {
 			children[parent] = append(children[parent], process{pid})
 		}
 	}
@@ -60,13 +61,30 @@ func descendants(root int) (found []process) {
 	return found
 }
 
+// These are the states of threads that have ended, and of threads that can't write.
+const endedStates, haltedStates = "ZX", "TtZX"
+
+// threadsNotIn returns the IDs of the threads that have none of the given states.
+func (p process) threadsNotIn(states string) (ids []int) {
+	dirs, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", p.pid)) // the pattern is valid
+	for _, dir := range dirs {
+		if state, _ := readStat(dir); !strings.ContainsRune(states, state) {
+			id, _ := strconv.Atoi(filepath.Base(dir)) // it is a number
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // isRunning reports whether any thread of a process can still write.
-func (p process) isRunning() bool {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*", p.pid)) // the pattern is valid
-	return slices.ContainsFunc(threads, func(dir string) bool {
-		state, _ := readStat(dir)
-		return !strings.ContainsRune("TtZX", state)
-	})
+func (p process) isRunning() bool { return len(p.threadsNotIn(haltedStates)) > 0 }
+
+// stop signals each thread. The kernel gives a process's signal to one thread, and no thread stops while that one
+// waits in vfork or for a disk.
+func (p process) stop() {
+	for _, id := range p.threadsNotIn(haltedStates) {
+		_ = unix.Tgkill(p.pid, id, unix.SIGSTOP) // it may have ended
+	}
 }
 
 // pause is a time in which the command's processes are stopped.
@@ -98,7 +116,7 @@ func (f Files) pause() *pause {
 			break
 		}
 		for _, r := range running {
-			_ = unix.Kill(r.pid, unix.SIGSTOP) // it may have ended
+			r.stop()
 		}
 	}
 	return p
