@@ -131,7 +131,7 @@ func (a *attempt) storeCheckpoint(archive io.Reader, hasNewOut bool) (refused []
 	got, err := dirstream.UnpackFromTask(archive, dir, a.spec.checkpointDir().name, func(stage string, names []string) ([]string, error) {
 		endTurn = localdirs.Share(a.local.CacheDir, dir).TakeTurnSoon()
 		kept = a.local.Contested(dir).UnchangedIn(localdirs.TakeInventory(stage, names))
-		return kept, marker.Set()
+		return append(slices.Clip(kept), localdirs.ResultsFile), marker.Set()
 	})
 	if err != nil { // it has changed nothing
 		return nil, errors.Join(err, marker.Undo())

@@ -45,7 +45,7 @@ func StageCheckpoint(dir, stage string) error {
 	if err := unpackNew(archive, filepath.Join(stage, bucket.Out)); err != nil {
 		return err
 	}
-	packed := packing(dir, []string{localdirs.SavedOutFile, localdirs.NewSavedOutFile})
+	packed := packing(dir, []string{localdirs.SavedOutFile, localdirs.NewSavedOutFile, localdirs.ResultsFile})
 	defer func() { _ = packed.Close() }()
 	return unpackNew(packed, filepath.Join(stage, bucket.Checkpoint))
 }

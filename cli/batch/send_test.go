@@ -194,3 +194,21 @@ func TestR6_ARunDeletesItsCheckpointsFilesButNoResults(t *testing.T) {
 		}
 	}
 }
+
+func TestR6_TheListOfResultsStaysOnThisMachine(t *testing.T) {
+	s := newSharedDir(t, ".joule-results=model model=1")
+	a, task := s.attach(t.TempDir(), func() {})
+	testkit.NoError(t, a.start(t.Context()))
+	task.has("checkpoint checkpoint/model=1")
+	s.edit(task.dir+"/checkpoint", ".joule-results=other model")
+	testkit.Must(a.storeCheckpoint(packing(task.dir+"/checkpoint", nil), false))
+	s.has(".joule-results=model model=1")
+	if others := a.local.OthersFiles(s.dir, ""); len(others) > 0 {
+		t.Errorf("%q would keep a rescued checkpoint from being fetched", others)
+	}
+
+	s.saveOut("log=1")
+	stage := newSharedDir(t, "")
+	testkit.NoError(t, StageCheckpoint(s.dir, stage.dir))
+	stage.has("checkpoint checkpoint/model=1 out out/log=1")
+}

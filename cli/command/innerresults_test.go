@@ -34,7 +34,7 @@ func TestR6_ResultsStayIfTheirCheckpointWasNotFetched(t *testing.T) {
 	s.wait("b", fileFrom(100, "checkpoint/model"), fileFrom(150, "checkpoint/notes"), fileFrom(200, "out/model"))
 	s.submit("c")
 	s.wait("c")
-	wantFiles(t, "state/model state/notes")
+	wantFiles(t, "state/.joule-results state/model state/notes")
 }
 
 func TestR6_ResultsThatWaitPutsInACheckpointStay(t *testing.T) {
@@ -44,7 +44,7 @@ func TestR6_ResultsThatWaitPutsInACheckpointStay(t *testing.T) {
 	s.joule("wait --out state/a train", nil)
 	s.submit("c")
 	s.wait("c", fileFrom(300, "checkpoint/new"))
-	wantFiles(t, "state/a/model state/new")
+	wantFiles(t, "state/.joule-results state/a/model state/new")
 }
 
 func TestR6_AnAttachedRunsResultsInACheckpointStay(t *testing.T) {
@@ -56,5 +56,33 @@ func TestR6_AnAttachedRunsResultsInACheckpointStay(t *testing.T) {
 	})
 	s.submit("c")
 	s.wait("c", fileFrom(300, "checkpoint/new"))
-	wantFiles(t, "state/a/model state/new")
+	wantFiles(t, "state/.joule-results state/a/model state/new")
+}
+
+func TestR6_ResultsStayInAMovedCheckpoint(t *testing.T) {
+	for name, move := range map[string]func(s *sweep){
+		"moved": func(s *sweep) {
+			project := s.TempDir()
+			testkit.NoError(s, os.Rename("state", project+"/state"))
+			s.Chdir(project)
+		},
+		"copied": func(s *sweep) {
+			project := s.TempDir()
+			testkit.NoError(s, os.CopyFS(project, os.DirFS(".")))
+			s.Chdir(project)
+		},
+		"on another machine": func(s *sweep) { s.cache = s.TempDir() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSweep(t)
+			s.out = "--out state/a"
+			s.submit("a")
+			s.wait("a", fileFrom(100, "checkpoint/old"), fileFrom(100, "out/model"))
+			move(s)
+			s.out = "--out results"
+			s.submit("b")
+			s.wait("b", fileFrom(300, "checkpoint/new"))
+			wantFiles(t, "state/.joule-results state/a/model state/new")
+		})
+	}
 }

@@ -282,7 +282,7 @@ func TestR6_ARunThatEmptiesItsCheckpointRemovesNoEarlierResults(t *testing.T) {
 		s.out = "--out " + outs[1]
 		s.submit("c")
 		s.wait("c", fileFrom(300, "out/other"))
-		wantFiles(t, outs[0]+"/model "+outs[1]+"/other")
+		wantFiles(t, "state/.joule-results "+outs[0]+"/model "+outs[1]+"/other")
 	}
 }
 
@@ -325,7 +325,7 @@ func TestR6_DetachedRunsPruneACheckpointThatIsAlsoOut(t *testing.T) {
 			}
 			s.wait(run, fileFrom(int64(100+i), "checkpoint/"+name), fileFrom(100, "out/r"))
 		}
-		wantFiles(t, "state/b state/r")
+		wantFiles(t, "state/.joule-results state/b state/r")
 		s.startsWith("c", "")
 	}
 }

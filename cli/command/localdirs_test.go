@@ -92,8 +92,8 @@ func TestR3_WaitFinishesAKilledClientsFetch(t *testing.T) {
 		"a later run's checkpoint":    {"o", "last", "c/later", "c/later c/old o/part o/result", true},
 		"a restored backup":           {"o", "last", "c/old", "c/old o/part o/result", true},
 		"a later attempt has run":     {"o", "later", "", "c/old o/part o/result", false},
-		"--out inside the checkpoint": {"c/o", "last", "c/o/mine", "c/o/mine c/o/result c/step", false},
-		"one directory for both":      {"c", "last", "", "c/result c/step", false},
+		"--out inside the checkpoint": {"c/o", "last", "c/o/mine", "c/.joule-results c/o/mine c/o/result c/step", false},
+		"one directory for both":      {"c", "last", "", "c/.joule-results c/result c/step", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := serveSnapshot(t)
@@ -115,7 +115,7 @@ func TestR6_ACheckpointDoesNotRemoveTheResultsInsideIt(t *testing.T) {
 	writeAt(t, 0, "c/o/earlier c/caf\xe9")
 	s.rescuers = []uint64{2}
 	s.wait(t, s.runWithOldFiles(t, "c/o", func(o command.JobOptions) { o.Local.Alloc = "last" }))
-	wantFiles(t, "c/o/earlier c/o/result c/step")
+	wantFiles(t, "c/.joule-results c/o/earlier c/o/result c/step")
 }
 
 // Release 0.6 has submitted the run.

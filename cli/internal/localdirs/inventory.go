@@ -102,7 +102,7 @@ func (inv Inventory) changes(dir string, after time.Time, skip func(name string)
 	_ = filetree.Walk(dir, skip, func(e filetree.Entry) error { // the directory may not exist yet
 		n, isNoted := noted[e.Name]
 		isRuns := isNoted && n.matches(e.Info)
-		isIgnored := slices.Contains([]string{".DS_Store", "Thumbs.db", "desktop.ini", IncompleteFile, NewSavedOutFile}, e.Info.Name()) || !e.Info.Mode().IsRegular()
+		isIgnored := slices.Contains([]string{".DS_Store", "Thumbs.db", "desktop.ini", IncompleteFile, NewSavedOutFile, ResultsFile}, e.Info.Name()) || !e.Info.Mode().IsRegular()
 		if !isRuns && !isIgnored && e.Info.ModTime().After(after) {
 			names = append(names, e.Name)
 		}

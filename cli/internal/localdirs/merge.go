@@ -4,14 +4,10 @@ import (
 	"bytes"
 	"io/fs"
 	"maps"
-	"os"
 	"path"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/joulecloud/joule/internal/atomicfile"
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
@@ -97,7 +93,7 @@ func (r *Record) NoteFetched(checkpoint string, fetched, kept []string) error {
 	shared := Share(r.CacheDir, checkpoint)
 	shared.noteDeleted(before.Names())
 	if r.HasOutInside {
-		shared.writeNames(madeFile, r.made(shared))
+		shared.madeList().write(r.made(shared))
 	}
 	return err
 }
@@ -129,23 +125,9 @@ func (r *Record) HasOthersCopy(checkpoint string) bool {
 // files lists the checkpoint's regular files.
 func (s Shared) files() []string { return Inventory{}.changes(s.checkpoint, time.Time{}, IsOwn) }
 
-// These files of a Shared list names.
-const deletedFile, madeFile, resultsFile = "deleted", "made", "results"
-
-func (s Shared) readNames(file string) []string {
-	text, _ := os.ReadFile(filepath.Join(s.stateDir, file)) // usually there are none
-	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
-}
-
-func (s Shared) writeNames(file string, names []string) {
-	if !slices.Equal(names, s.readNames(file)) {
-		_ = atomicfile.Write(filepath.Join(s.stateDir, file), []byte(strings.Join(names, "\x00")), 0o600)
-	}
-}
-
 // deleted returns the entries that fetches have removed, as far as the checkpoint still lacks them.
 func (s Shared) deleted() []string {
-	names := s.readNames(deletedFile)
+	names := s.deletedList().read()
 	return slices.DeleteFunc(names, filetree.OneOf(TakeInventory(s.checkpoint, names).Names()))
 }
 
@@ -153,5 +135,5 @@ func (s Shared) noteDeleted(names []string) {
 	const namesMax = 10_000
 	names = append(s.deleted(), names...)
 	names = names[max(0, len(names)-namesMax):]
-	s.writeNames(deletedFile, names)
+	s.deletedList().write(names)
 }

@@ -22,7 +22,7 @@ const (
 
 // IsOwn reports whether an entry of a local checkpoint is Joule's, and so isn't part of /checkpoint.
 func IsOwn(name string) bool {
-	return name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile
+	return name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile || name == ResultsFile
 }
 
 // Record has the inventories of a run's local directories.

@@ -26,14 +26,15 @@ func ResultsIn(checkpoint, out string, fetched []string) (names []string) {
 
 // NoteResults adds a run's results to those that the checkpoint's directory has.
 func (s Shared) NoteResults(out string, fetched []string) {
-	s.writeNames(resultsFile, s.existing(s.readNames(resultsFile), ResultsIn(s.checkpoint, out, fetched)))
+	list := s.resultsList()
+	list.write(s.existing(list.read(), ResultsIn(s.checkpoint, out, fetched)))
 }
 
 // noteEarlierResults finds the results among a checkpoint's names. Any entry in out may be one, unless a run has made it in /checkpoint.
 func (r *Record) noteEarlierResults(checkpoint, out string, names []string) {
 	shared := Share(r.CacheDir, checkpoint)
 	shared.NoteResults("", nil) // forgets removed results
-	results := shared.readNames(resultsFile)
+	results := shared.resultsList().read()
 	_, r.HasOutInside = Within(checkpoint, out)
 	if r.HasOutInside {
 		isInOut, isMade := inside(checkpoint, out), filetree.OneOf(r.made(shared))
@@ -49,7 +50,7 @@ func (r *Record) noteEarlierResults(checkpoint, out string, names []string) {
 // made returns the entries that this run and earlier ones have made in /checkpoint.
 func (r *Record) made(shared Shared) []string {
 	own := slices.DeleteFunc(r.Checkpoint.Names(), filetree.OneOf(r.EarlierResults.Names()))
-	return shared.existing(shared.readNames(madeFile), own)
+	return shared.existing(shared.madeList().read(), own)
 }
 
 // existing returns each of the names once, if the checkpoint has it.
