@@ -229,7 +229,7 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
@@ -266,7 +266,7 @@ var table = map[string]rule{
 		theirs: []string{"tags.cncf.io/container-device-interface", "github.com/opencontainers/runtime-spec"}},
 	"driver/gpu":                {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/gpu/probe":          {ours: []string{"driver/gpu", "internal/challenge"}, theirs: []string{"github.com/NVIDIA/go-nvml"}},
-	"driver/gpukit":             {ours: []string{"driver/cdi", "driver/gpu", "driver/machine", "driver/meter", "driver/release", "internal/challenge"}, theirs: []string{"golang.org/x/sys/unix"}},
+	"driver/gpukit":             {ours: []string{"driver/cdi", "driver/gpu", "driver/machine", "driver/meter", "driver/release", "internal/challenge"}, theirs: []string{"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/joule-gpu-kit":      {ours: []string{"driver/gpukit"}},
 	"driver/joule-gpu-probe":    {ours: []string{"driver/gpu/probe"}},
 	"driver/nomad-driver-joule": {ours: []string{"driver/plugin", "driver/release"}},

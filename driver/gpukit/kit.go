@@ -136,6 +136,9 @@ func (k *kit) run(ctx context.Context) error {
 	k.checkInventory(ctx)
 	k.checkRestarts(ctx)
 	if d := k.idlest(ctx); d != nil {
+		k.checkIdleSamples(ctx, d)
+		k.checkBrand(ctx, d)
+		k.checkPyTorch(ctx)
 		k.checkMetering(ctx, d)
 		k.checkCUDAStart(ctx, d)
 		k.checkChallenge(ctx, d)

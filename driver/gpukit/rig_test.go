@@ -77,6 +77,7 @@ func newRig(t *testing.T, old bool) *rig {
 	}
 	r.file("smi-list", "GPU 0: NVIDIA Made Up (UUID: "+card+")")
 	r.file("smi-gpus", card+", 0, NVIDIA Made Up, 8192, 999.1, Enabled, Disabled")
+	r.file("smi-query", "    Product Brand      : NVIDIA")
 	r.file("smi-mig", card+", [N/A]")
 	r.file("cdi/nvidia.yaml", "cdiVersion: 0.5.0\nkind: nvidia.com/gpu\ndevices:\n- name: "+card+"\n  containerEdits:\n    deviceNodes:\n    - path: /dev/null\n")
 	return r

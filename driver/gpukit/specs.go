@@ -47,6 +47,7 @@ func (k *kit) checkCDISpecs(ctx context.Context) {
 		c.Ours, c.Verdict, c.Note = "no", Differs, err.Error()
 	}
 	k.report.add(c)
+	k.checkInjection(dirs, names)
 }
 
 // hasSpecs says whether there is any spec file.

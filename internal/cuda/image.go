@@ -78,3 +78,6 @@ var desktopPattern = regexp.MustCompile(`(?i)GeForce|TITAN|Quadro|RTX|\bT\d{3,4}
 // NeedsHostsLibrary reports whether a model of card is for desktops or workstations. An image's own libcuda refuses most such
 // cards with error 804.
 func NeedsHostsLibrary(model string) bool { return desktopPattern.MatchString(model) }
+
+// CompatHook is the hook in NVIDIA's CDI specs that prefers an image's libcuda to an older driver's.
+const CompatHook = "enable-cuda-compat"
