@@ -82,6 +82,7 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 		return exit, err
 	}
 	killOthers() // leftover children would go on changing the results
+	freeSharedMemory()
 	if werr := markEnded(exit); werr != nil {
 		return ExitIncomplete, errors.Join(err, werr)
 	}

@@ -3,6 +3,7 @@ package batchinit
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -43,4 +44,17 @@ func execWithOOMScore(score int, command []string) error {
 	inherited, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	_ = os.WriteFile(file, []byte(strconv.Itoa(min(inherited+score, oomScoreMax))), 0)
 	return unix.Exec(path, command, os.Environ())
+}
+
+// freeSharedMemory removes an ended command's files from /dev/shm, because sending the results needs memory.
+func freeSharedMemory() {
+	if os.Getpid() != 1 { // outside a container, the directory is the host's
+		return
+	}
+	paths, _ := filepath.Glob("/dev/shm/*") // the pattern is valid
+	for _, path := range paths {
+		if path != controlPipe && path != stdinPipe {
+			_ = os.RemoveAll(path)
+		}
+	}
 }

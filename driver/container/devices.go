@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/cdi"
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
@@ -35,7 +36,7 @@ func (r *Runner) gpuEdit(req *hostapi.StartRequest) func(*specs.Spec) error {
 			return err
 		}
 		if s.Hooks != nil && slices.ContainsFunc(req.GPUModels, cuda.NeedsHostsLibrary) {
-			prefersImagesLibrary := func(h specs.Hook) bool { return slices.Contains(h.Args, "enable-cuda-compat") }
+			prefersImagesLibrary := func(h specs.Hook) bool { return slices.Contains(h.Args, cuda.CompatHook) }
 			s.Hooks.CreateContainer = slices.DeleteFunc(s.Hooks.CreateContainer, prefersImagesLibrary)
 		}
 		// NCCL from 2.24 and before 2.26.5 would make NUMA calls, which the seccomp filter denies.
@@ -99,5 +100,12 @@ func writeBundle(dir string, t *oci.Task, hasGPUs bool) (string, error) {
 // defaultShmBytes is the size of a task's /dev/shm if its job names none. PyTorch's data loaders
 // and NCCL need far more than the usual 64 MiB. What a task stores there counts as its memory.
 func defaultShmBytes(req *hostapi.StartRequest) int64 {
-	return max(req.MemoryMiB, req.MemoryMax, 64) << 20
+	limit := max(req.MemoryMiB, req.MemoryMax) << 20
+	if limit == 0 || req.Env[batchinit.ConfigVariable] == "" {
+		return max(limit, 64<<20)
+	}
+	// Killing a command frees none of its files, so they must leave room for a run's init.
+	const initBytes = 16 << 20
+	indexBytes := limit / 256 // the kernel's index of the pages counts too
+	return max(limit-initBytes-indexBytes, limit/4)
 }

@@ -31,10 +31,10 @@ func TestRealInitSurvivesOOM(t *testing.T) {
 		t.Fatal(err)
 	}
 	n := 0
-	start := func(t *testing.T, command, config string) *hostapi.StartRequest {
+	start := func(t *testing.T, command, config string, args ...string) *hostapi.StartRequest {
 		t.Helper()
 		n++
-		req := r.imageTask(n, ref, command)
+		req := r.imageTask(n, ref, append([]string{command}, args...)...)
 		req.Init, req.MemoryMiB, req.User = true, 32, "ada"
 		req.Env = map[string]string{batchinit.ConfigVariable: config, "NOMAD_TASK_DIR": "/local", "NOMAD_MEMORY_LIMIT": "32"}
 		if _, err := r.client.Start(t.Context(), req); err != nil {
@@ -42,6 +42,24 @@ func TestRealInitSurvivesOOM(t *testing.T) {
 		}
 		return req
 	}
+	t.Run("run/shm", func(t *testing.T) {
+		req := start(t, "gorge", `{"await_release": true}`, "/dev/shm/batch")
+		var code []byte
+		var pid int
+		r.await("the command's end", func() bool {
+			code, _ = os.ReadFile(filepath.Join(req.LocalDir, batchinit.EndedFile))
+			st, err := r.client.Task(t.Context(), req.ID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			pid = st.Pid
+			return len(code) > 0 || st.Exit != nil
+		})
+		left, err := os.ReadDir(fmt.Sprintf("/proc/%d/root/dev/shm", pid))
+		if string(code) != "3" || len(left) != 1 {
+			t.Errorf("got exit code %q and the files %v (%v), want a failed write, and only the init's pipe", code, left, err)
+		}
+	})
 	for _, command := range []string{"memorybomb", "swarm"} {
 		t.Run("run/"+command, func(t *testing.T) {
 			req := start(t, command, `{"await_release": true}`)
