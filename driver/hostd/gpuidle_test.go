@@ -1,13 +1,22 @@
 package hostd
 
 import (
+	"context"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/gpu/nvmlstub"
 	"github.com/joulecloud/joule/driver/hostapi"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
 func TestAnIdleCardIsReportedOnce(t *testing.T) {
@@ -51,13 +60,55 @@ func TestATaskGetsANoticeOfItsIdleCard(t *testing.T) {
 	for second := range time.Duration(400) {
 		lines = append(lines, fmt.Sprintf("sample GPU-a %d 0", start.Add(second*time.Second).UnixMicro()))
 	}
-	r, _ := gpuRig(t, lines...)
+	stub := nvmlstub.Build(t, false)
+	stub.Set(lines...)
+	r := newRig(t)
+	log := r.serveTaskLog()
+	r.cfg.GPU = gpuConfig(t, stub)
+	r.start()
 	r.listed()
 	r.grant(1)
 	req := gpuRequest(1, "GPU-a")
-	r.run(req)
+	req.LogKeep = 1 << 20
+	_, process := r.run(req)
 	r.await("the notice", func() bool {
 		st, err := r.client.Task(t.Context(), req.ID)
 		return err == nil && len(st.Notices) == 1 && hostapi.CodeOf(st.Notices[0]) == hostapi.EventGPUIdle
 	})
+	process.end(0, 0)
+	r.await("the log's end", func() bool { return strings.Contains(log.String(), "ended") })
+	if want := "1 started\n2 " + hostapi.EventGPUIdle.Text("") + "\n3 ended with exit code 0\n"; log.String() != want {
+		t.Errorf("got the log %q, want %q", log, want)
+	}
+}
+
+// taskLog has the position and text of each line that hostd has reported.
+type taskLog struct {
+	joulev1connect.UnimplementedTaskServiceHandler
+	lockedBuffer
+}
+
+func (l *taskLog) ReportTasks(_ context.Context, req *joulev1.ReportTasksRequest) (*joulev1.ReportTasksResponse, error) {
+	var reports joulev1.TaskReports
+	err := proto.Unmarshal(req.Reports, &reports)
+	for _, report := range reports.Tasks {
+		for _, line := range report.Lines {
+			_, _ = fmt.Fprintln(l, line.Position, line.Text)
+		}
+	}
+	return &joulev1.ReportTasksResponse{}, err
+}
+
+// serveTaskLog gives hostd a server that also takes logs.
+func (r *rig) serveTaskLog() *taskLog {
+	log, mux := &taskLog{}, http.NewServeMux()
+	mux.Handle("/", r.srv.Handler())
+	mux.Handle(joulev1connect.NewTaskServiceHandler(log))
+	server := httptest.NewUnstartedServer(mux)
+	server.Config.Protocols = &http.Protocols{}
+	server.Config.Protocols.SetUnencryptedHTTP2(true)
+	server.Start()
+	r.t.Cleanup(server.Close)
+	r.cfg.Servers = []string{server.URL}
+	return log
 }

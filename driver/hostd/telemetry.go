@@ -30,6 +30,7 @@ func (t *task) reportOutput() {
 	}
 	add(container.LogLine{Stream: "joule", Position: 1, Text: "started"})
 	tail := container.NewLogTail(&rec.Request, rec.LogFrom)
+	idle, hasLoggedIdle := hostapi.EventGPUIdle.Text(""), false
 	// Nomad writes the last output a moment after the task's end.
 	for roundsLeft := 3; roundsLeft > 0; {
 		if !machine.Sleep(t.d.ctx, telemetry.Every) {
@@ -39,8 +40,12 @@ func (t *task) reportOutput() {
 			roundsLeft--
 		}
 		add(tail.Read(roundsLeft == 0)...)
+		if !hasLoggedIdle && t.hasNotice(idle) {
+			hasLoggedIdle = true
+			add(container.LogLine{Stream: "joule", Position: 2, Text: idle})
+		}
 	}
-	add(container.LogLine{Stream: "joule", Position: 2, Text: fmt.Sprintf("%.1000s", strings.ToValidUTF8(t.describeExit(), "?"))})
+	add(container.LogLine{Stream: "joule", Position: 3, Text: fmt.Sprintf("%.1000s", strings.ToValidUTF8(t.describeExit(), "?"))})
 }
 
 func (t *task) describeExit() string {

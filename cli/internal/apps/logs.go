@@ -16,7 +16,7 @@ import (
 
 func logsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{Name: "logs", Usage: "show the logs of an app or a detached run, including tasks on lost hosts", Args: []string{"APP"}, NotFound: hintApps, Run: showLogs,
-		Description: "| marks standard output, ! standard error, and * a task's start and end. JSON has one object on each line.",
+		Description: "| marks standard output, ! standard error, and * a task's start, end and warnings. JSON has one object on each line.",
 		Flags: []cli.Flag{frame.SwitchFlag("follow", "follow new lines until Ctrl-C, or until a run has ended", "f"),
 			&cli.StringFlag{Name: "tail", Aliases: []string{"n"}, Usage: "`NUMBER` of recent lines to show, or all (default 100; all with --since)"},
 			frame.TextFlag("since", "only lines from the last `TIME`, such as 30m or 2d"), frame.TextFlag("task", "only the task with this `LEASE`"), frame.CustomerFlag()}})

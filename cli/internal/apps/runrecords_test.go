@@ -54,3 +54,13 @@ func TestARunsHostIsTheOneThatRanItsCommand(t *testing.T) {
 		}
 	}
 }
+
+func TestARecordWarnsOnceOfAnIdleGPU(t *testing.T) {
+	for want, attempts := range [][]*joulev1.RunAttempt{{{}}, {{GpuIdle: true}, {GpuIdle: true}, {}}} {
+		var shown strings.Builder
+		testkit.NoError(t, writeRun(&shown, &joulev1.Run{Name: "train", Attempts: attempts}))
+		if got := strings.Count(shown.String(), "A GPU was idle"); got != want {
+			t.Errorf("got %d warnings, want %d:\n%s", got, want, &shown)
+		}
+	}
+}

@@ -89,7 +89,7 @@ class LogLine:
     time: datetime
     host: str
     stream: str
-    """One of stdout, stderr, and joule for a task's start and end."""
+    """One of stdout, stderr, and joule for a task's start, end and warnings."""
     text: str
 
 
