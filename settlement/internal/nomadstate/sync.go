@@ -61,9 +61,12 @@ func (m *Mirror) syncOnce(ctx context.Context) error {
 	}
 	m.want(epoch, before, indexes)
 	for {
-		progress, err := m.reached(epoch, indexes, began)
+		progress, err := m.reached(epoch, indexes)
 		if progress == nil && err == nil && wasListing {
-			return m.checkForRestore(ctx, epoch, indexes)
+			err = m.checkForRestore(ctx, epoch, indexes)
+		}
+		if progress == nil && err == nil {
+			return m.noteSynced(epoch, began)
 		}
 		if progress == nil {
 			return err
@@ -93,10 +96,18 @@ func (m *Mirror) checkForRestore(ctx context.Context, epoch int, seen [kinds]uin
 		}
 		m.want(epoch, tables, current)
 	}
-	m.mu.RLock()
-	defer m.mu.RUnlock()
+	return nil
+}
+
+// noteSynced records that the view was current when Sync asked, unless the mirror has started again since.
+func (m *Mirror) noteSynced(epoch int, asked time.Time) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if epoch != m.epoch {
 		return errStartedAgain
+	}
+	if asked.After(m.syncedAt) {
+		m.syncedAt = asked
 	}
 	return nil
 }
@@ -149,7 +160,7 @@ func (m *Mirror) want(epoch int, before [kinds]table, indexes [kinds]uint64) {
 }
 
 // reached returns no channel once the wait for indexes is over. With a channel, the error is that of the last list.
-func (m *Mirror) reached(epoch int, indexes [kinds]uint64, asked time.Time) (progress <-chan struct{}, _ error) {
+func (m *Mirror) reached(epoch int, indexes [kinds]uint64) (progress <-chan struct{}, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if epoch != m.epoch {
@@ -159,9 +170,6 @@ func (m *Mirror) reached(epoch int, indexes [kinds]uint64, asked time.Time) (pro
 		if t.listed == 0 || t.complete < indexes[k] {
 			return m.progress, m.listErr
 		}
-	}
-	if asked.After(m.syncedAt) {
-		m.syncedAt = asked
 	}
 	return nil, nil
 }

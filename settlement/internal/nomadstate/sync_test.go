@@ -33,6 +33,11 @@ func TestSyncNoticesAListFromBeforeARestore(t *testing.T) {
 					m.mu.Unlock()
 				case n > int64(kinds):
 					w.Header().Set("X-Nomad-Index", laterIndex)
+					m.mu.RLock()
+					if !m.syncedAt.IsZero() {
+						t.Error("SyncIfOlder would accept the view during the check")
+					}
+					m.mu.RUnlock()
 				}
 				_, _ = io.WriteString(w, "[]")
 			}))
