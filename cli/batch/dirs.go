@@ -170,6 +170,13 @@ func (a *attempt) fetchOut(ctx context.Context) (refused []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	checkpoint := ""
+	if isLocal(a.spec.Checkpoint) {
+		checkpoint = a.spec.Checkpoint
+	}
+	if err := localdirs.NoteResults(checkpoint, a.spec.Out, got.Names); err != nil {
+		a.printStatus("%s: %v", a.name, err)
+	}
 	defer a.local.Store()
 	return got.Refused, a.local.Out.Replace(a.spec.Out, got.Names)
 }

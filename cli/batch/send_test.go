@@ -40,6 +40,10 @@ func (f *fakeTask) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if command[2] == batchinit.Save {
 		testkit.NoError(f, conn.WriteJSON(api.ExecStreamingOutput{Stdout: &api.ExecStreamingIOOperation{Data: []byte("{}\n")}}))
 	}
+	if command[2] == batchinit.Get {
+		archive := testkit.Must(io.ReadAll(packing(f.dir+command[3], nil)))
+		testkit.NoError(f, conn.WriteJSON(api.ExecStreamingOutput{Stdout: &api.ExecStreamingIOOperation{Data: archive}}))
+	}
 	var input bytes.Buffer
 	for isClosed := false; !isClosed; {
 		var frame api.ExecStreamingInput
@@ -211,4 +215,22 @@ func TestR6_TheListOfResultsStaysOnThisMachine(t *testing.T) {
 	stage := newSharedDir(t, "")
 	testkit.NoError(t, StageCheckpoint(s.dir, stage.dir))
 	stage.has("checkpoint checkpoint/model=1 out out/log=1")
+}
+
+func TestR6_AnAttachedRunsResultsInACheckpointStay(t *testing.T) {
+	for _, out := range []string{"a", ".", ".."} {
+		s := newSharedDir(t, "old=1")
+		a, task := s.attach(filepath.Join(s.dir, out), func() {})
+		s.edit(task.dir+"/out", testkit.Must(filepath.Rel(a.spec.Out, s.dir+"/a/model"))+"=1")
+		testkit.NoError(t, a.spec.prepareDirs())
+		testkit.Must(a.fetchOut(t.Context()))
+		s.start("")("a old new=2")
+		s.has(".joule-results=a/model a a/model=1 new=2")
+
+		s.edit(s.dir, ".joule-results .joule-results/in-the-way=1")
+		testkit.Must(a.fetchOut(t.Context()))
+		if !strings.Contains(a.lastStatus, "could delete the results") {
+			t.Errorf("without its list, it says %q", a.lastStatus)
+		}
+	}
 }

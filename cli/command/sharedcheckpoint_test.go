@@ -73,7 +73,11 @@ func (s *sweep) wait(run string, files ...volume.Entry) {
 	s.server.rescuers = slices.Insert(s.server.rescuers, 0, 1)
 	s.server.savedAt = s.server.savedAt.Add(-time.Minute)
 	s.server.setFiles(files)
-	s.Log(s.joule("wait train", nil))
+	exit, said := s.joule("wait train", nil)
+	s.Log(said)
+	if hasFailed := exit != 0; hasFailed != s.server.hasFailed {
+		s.Errorf("run %s: got exit code %d", run, exit)
+	}
 }
 
 func fileFrom(second int64, name string) volume.Entry {

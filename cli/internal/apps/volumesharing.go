@@ -71,6 +71,9 @@ func (d *destination) claimCheckpoint(in *frame.Invocation, savesWhileRunning bo
 	if savesOut {
 		shared.NoteAttached(d.Run)
 	}
+	if err := localdirs.ExpectResults(d.Checkpoint, d.Out); err != nil {
+		return frame.Invalidf("", "--checkpoint %q: %v", d.Checkpoint, err)
+	}
 	d.SentOut = shared.NoteStart(&d.Run)
 	return nil
 }

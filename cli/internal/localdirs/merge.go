@@ -85,15 +85,16 @@ func (r *Record) NoteFetched(checkpoint string, fetched, kept []string) error {
 	before := slices.Clone(r.Checkpoint)
 	r.Checkpoint.Forget(kept)
 	r.Checkpoint.Forget(r.EarlierResults.Names())
+	shared := Share(r.CacheDir, checkpoint)
+	r.Checkpoint.Forget(shared.resultsList().read()) // some may have arrived since the send
 	err := r.Checkpoint.Replace(checkpoint, fetched)
 	r.Sent = r.Sent.Only(append(r.Sent.UnchangedIn(r.Checkpoint), kept...))
 	r.Sent.Refresh(checkpoint, fetched)
 	r.Checkpoint = append(r.Checkpoint, before.Only(kept)...) // the next fetch must keep them too
 	before.Forget(r.Checkpoint.Names())
-	shared := Share(r.CacheDir, checkpoint)
 	shared.noteDeleted(before.Names())
 	if r.HasOutInside {
-		shared.madeList().write(r.made(shared))
+		_ = shared.madeList().write(r.made(shared)) // without the list, more files stay
 	}
 	return err
 }
@@ -135,5 +136,5 @@ func (s Shared) noteDeleted(names []string) {
 	const namesMax = 10_000
 	names = append(s.deleted(), names...)
 	names = names[max(0, len(names)-namesMax):]
-	s.deletedList().write(names)
+	_ = s.deletedList().write(names) // there may be no cache
 }

@@ -14,7 +14,7 @@ import (
 // ResultsFile lists the results in a checkpoint's directory. It is in that directory, so a move or a copy includes it.
 const ResultsFile = ".joule-results"
 
-// nameList is a file with names of a checkpoint's entries, separated by zero bytes. An empty list has no file.
+// nameList is a file with names of a checkpoint's entries, separated by zero bytes.
 type nameList struct{ dir, file string }
 
 func (s Shared) resultsList() nameList { return nameList{s.checkpoint, ResultsFile} }
@@ -32,21 +32,17 @@ func (l nameList) read() []string {
 	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
 }
 
-func (l nameList) write(names []string) {
+func (l nameList) write(names []string) error {
 	if slices.Equal(names, l.read()) {
-		return
+		return nil
 	}
 	path := filepath.Join(l.dir, l.file)
-	if len(names) == 0 {
-		_ = os.Remove(path)
-		return
-	}
 	temp, err := os.CreateTemp(l.dir, filetree.StagePrefix) // no run is sent such a file
 	if err != nil {
-		return
+		return err
 	}
 	_ = temp.Chmod(0o644) // other users may share the checkpoint; not every file system has modes
-	_ = atomicfile.FillVia(temp, path, func(f *os.File) error {
+	return atomicfile.FillVia(temp, path, func(f *os.File) error {
 		_, err := f.WriteString(strings.Join(names, "\x00"))
 		return err
 	})

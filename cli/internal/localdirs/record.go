@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/bucket"
-	"github.com/joulecloud/joule/internal/filetree"
 )
 
 const (
@@ -34,6 +33,7 @@ type Record struct {
 	CacheDir        string    `json:"-"` // has what the runs of a checkpoint share; may be ""
 
 	HasOutInside   bool      // --out is or lies inside the checkpoint
+	isOneDir       bool      // --out is the checkpoint; only for WarnOfSent
 	EarlierResults Inventory // in the checkpoint that was sent; no fetch removes them
 
 	// OnChange stores the record for `joule wait`, in case the client is killed. It may be nil.
@@ -47,14 +47,9 @@ func (r *Record) Store() {
 	}
 }
 
-// NoteSent notes a checkpoint's entries before they are sent. It leaves out the results, if they are in a subdirectory.
+// NoteSent notes a checkpoint's entries before they are sent.
 func (r *Record) NoteSent(checkpoint, out string, names []string) {
-	isInOut := inside(checkpoint, out)
 	r.noteEarlierResults(checkpoint, out, names)
-	if isOneDir := isInOut("."); !isOneDir {
-		isKnown := filetree.OneOf(r.Checkpoint.Names())
-		names = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return isInOut(name) && !isKnown(name) })
-	}
 	r.Checkpoint = TakeInventory(checkpoint, names)
 	r.Sent = slices.Clone(r.Checkpoint)
 	r.SavedOut = Shared{checkpoint: checkpoint}.currentCopy()
@@ -65,7 +60,11 @@ func (r *Record) WarnOfSent(dir, out string, hint func(format string, args ...an
 	if changed := r.Sent.Changed(dir); len(changed) > 0 {
 		hint("--checkpoint changed while it was sent (%.200q), so the run may start with files of two saves", changed[0])
 	}
-	hasFiles := r.Checkpoint.newest() != nil
+	own := slices.Clone(r.Checkpoint)
+	if !r.isOneDir {
+		own.Forget(r.EarlierResults.Names())
+	}
+	hasFiles := own.newest() != nil
 	results, _ := os.ReadDir(out) // it may not exist yet
 	mayHaveResults := len(results) > 0 || bucket.IsURL(out)
 	if mayHaveResults && hasFiles && r.SavedOut == (CopyID{}) {

@@ -1,41 +1,89 @@
 package localdirs
 
 import (
+	"errors"
+	"fmt"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
-// Where --out is or lies inside the checkpoint, later runs find the results in /checkpoint. A run that deletes them there
+// Where --out and the checkpoint overlap, later runs find the results in /checkpoint. A run that deletes them there
 // must not delete them on this machine (rule R6).
 
 // ResultsIn returns the names that the fetched files of out have in the checkpoint. They replace the checkpoint's own files.
 func ResultsIn(checkpoint, out string, fetched []string) (names []string) {
-	top, isInside := Within(checkpoint, out)
-	if !isInside {
+	outName, hasOutInside := Within(checkpoint, out)
+	checkpointName, isInsideOut := Within(out, checkpoint)
+	if !hasOutInside && !isInsideOut {
 		return nil
 	}
 	for _, n := range TakeInventory(out, fetched) {
-		if !n.Type.IsDir() {
-			names = append(names, path.Join(top, string(n.Name)))
+		name, isInCheckpoint := path.Join(outName, string(n.Name)), true
+		if !hasOutInside {
+			name, isInCheckpoint = strings.CutPrefix(string(n.Name), checkpointName+"/")
+		}
+		if isInCheckpoint && !n.Type.IsDir() {
+			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// NoteResults adds a run's results to those that the checkpoint's directory has.
-func (s Shared) NoteResults(out string, fetched []string) {
+// NoteResults lists a run's results in its checkpoint, which may be "", and in every other checkpoint that contains them.
+func NoteResults(checkpoint, out string, fetched []string) (err error) {
+	if len(fetched) == 0 {
+		return nil
+	}
+	if checkpoint != "" {
+		err = Shared{checkpoint: checkpoint}.addResults(out, fetched)
+	}
+	for dir := realPath(out); err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, absent := os.Lstat(filepath.Join(dir, ResultsFile)); absent == nil {
+			err = Shared{checkpoint: dir}.addResults(out, fetched)
+		}
+	}
+	return err
+}
+
+// ExpectResults marks a checkpoint if a new run's results will arrive there. NoteResults then finds the directory even after a move.
+func ExpectResults(checkpoint, out string) error {
+	if _, isInside := Within(checkpoint, out); !isInside {
+		return nil
+	}
+	if err := os.MkdirAll(checkpoint, 0o777); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(filepath.Join(checkpoint, ResultsFile), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	if errors.Is(err, os.ErrExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// addResults also drops the results that the checkpoint no longer has.
+func (s Shared) addResults(out string, fetched []string) error {
 	list := s.resultsList()
-	list.write(s.existing(list.read(), ResultsIn(s.checkpoint, out, fetched)))
+	if err := list.write(s.existing(list.read(), ResultsIn(s.checkpoint, out, fetched))); err != nil {
+		return fmt.Errorf("%s wasn't updated, so a later run could delete the results in %s: %w", ResultsFile, s.checkpoint, err)
+	}
+	return nil
 }
 
 // noteEarlierResults finds the results among a checkpoint's names. Any entry in out may be one, unless a run has made it in /checkpoint.
 func (r *Record) noteEarlierResults(checkpoint, out string, names []string) {
 	shared := Share(r.CacheDir, checkpoint)
-	shared.NoteResults("", nil) // forgets removed results
+	_ = shared.addResults("", nil) // forgets removed results
 	results := shared.resultsList().read()
-	_, r.HasOutInside = Within(checkpoint, out)
+	outName, hasOutInside := Within(checkpoint, out)
+	r.HasOutInside, r.isOneDir = hasOutInside, hasOutInside && outName == "."
 	if r.HasOutInside {
 		isInOut, isMade := inside(checkpoint, out), filetree.OneOf(r.made(shared))
 		for _, name := range names {

@@ -72,7 +72,6 @@ func (s Shared) write(notes []note) {
 
 // NoteEnd follows the last copy of a run's checkpoint and of its results.
 func (s Shared) NoteEnd(run Run, checkpoint, results Inventory, hasSucceeded bool) {
-	s.NoteResults(run.Out, results.Names())
 	checkpoint = slices.Clone(checkpoint)
 	checkpoint.Forget(checkpoint.Changed(s.checkpoint)) // others have replaced these
 	own := note{Run: run, Checkpoint: s.absolute(), Fetched: time.Now(), Copy: s.currentCopy(),
