@@ -154,8 +154,8 @@ func (m *moment) saveVolumes(in io.Reader) (outcome volume.Outcome, err error) {
 	return outcome, errors.Join(err, m.writeJSON(historyFile, m.history))
 }
 
-// saveEnded saves what the command has left, except for a checkpoint that may be half written. The other files then
-// don't belong to the previous checkpoint, if there is one.
+// saveEnded saves what the command has left, except for a checkpoint that may be half written. The other files
+// are then ahead of the checkpoint that a task would start with.
 func (m *moment) saveEnded() (outcome volume.Outcome, err error) {
 	torn := m.whyTorn()
 	for _, v := range m.volumes {
@@ -169,7 +169,7 @@ func (m *moment) saveEnded() (outcome volume.Outcome, err error) {
 		}
 	}
 	if m.hasCheckpoint && torn != "" {
-		outcome = volume.Outcome{Torn: torn, IsSalvaged: m.history.hasCheckpoint()}
+		outcome = volume.Outcome{Torn: torn, IsSalvaged: true, IsFirst: !m.history.hasCheckpoint()}
 	}
 	return outcome, m.finish()
 }

@@ -27,6 +27,7 @@ type Outcome struct {
 	Skipped    string // why the files aren't fit for snapshots now; the stream then has no manifest
 	Torn       string // why /checkpoint is left out
 	IsSalvaged bool   // no command may resume from the snapshots
+	IsFirst    bool   // the torn checkpoint has no predecessor
 }
 
 // Write ends the stream.

@@ -150,13 +150,8 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 	if err != nil {
 		return fmt.Errorf("the last snapshot wasn't saved: %w", err)
 	}
-	if saved.Torn != "" && len(r.state.Staged) > 0 && r.state.Checkpoint == unknownFingerprint { // a lost host's archive may still arrive
-		saved.IsSalvaged = true
-	}
 	if saved.IsSalvaged {
 		r.state.Staged = nil
-	}
-	if saved.Torn != "" {
 		r.reporter.note(ctx, describeSalvage(saved))
 	}
 	*isStored = true
@@ -165,8 +160,8 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 
 // describeSalvage says where the files are that don't belong to the checkpoint.
 func describeSalvage(saved remote.Saved) string {
-	if !saved.IsSalvaged {
-		return "no checkpoint was saved: " + saved.Torn
+	if saved.IsFirst {
+		return "no checkpoint was saved: " + saved.Torn + stagedIn(saved).describe()
 	}
 	return "the previous checkpoint stays: " + saved.Torn + stagedIn(saved).describe()
 }

@@ -43,7 +43,7 @@ type mounted struct {
 	active    time.Time          // when its upload began, or last sent something; zero: the upload is in doubt
 	isCurrent bool               // the init's state describes the newest snapshot
 
-	isLastSave atomic.Bool // a failed upload may still be reading it
+	isLastSave atomic.Bool // atomic, because a failed upload's goroutines may still read it
 }
 
 // mountVolumes returns the volumes among some mounts, which are given as text.

@@ -279,6 +279,22 @@ func TestR3_TheRecordSaysThatAFirstCheckpointWasDropped(t *testing.T) {
 	})
 }
 
+func TestR1_AVolumeIsNotAheadOfADroppedFirstCheckpoint(t *testing.T) {
+	simulate(t, 1, func(s *simulation) {
+		s.config.VolumesEvery = time.Hour
+		s.steps[1] = append(s.steps[1], operation{"overwrite", "work/a", "x"}, operation{"overwrite", "checkpoint/model", "x"})
+		task := s.startTask()
+		time.Sleep(5 * time.Second)
+		task.mustCrash.Store(true)
+		task.wait()
+		s.has("work", 0, files{"a": "given", "array": "0000"})
+		s.wantFiles("the salvaged snapshots", s.stored(true), task.left, "checkpoint")
+		if detail := task.lastReport().Detail; !strings.HasPrefix(detail, "no checkpoint was saved") || !strings.Contains(detail, "work@") {
+			s.t.Errorf("the record says %q", detail)
+		}
+	})
+}
+
 func TestAClientOfRelease06CanReadItsRunsResults(t *testing.T) {
 	for _, isNew := range []bool{true, false} {
 		simulate(t, 1, func(s *simulation) {
