@@ -17,6 +17,8 @@ const (
 	Version = 1
 	// Program is the init's path in a task with an image. On older hosts, only a task with `init = true` has it.
 	Program = "/sbin/joule-init"
+	// PipeDir is a file system for the init's named pipes, which a command that empties /dev/shm doesn't touch.
+	PipeDir = "/dev/.joule"
 	// Flag is the first argument of a request.
 	Flag = "--batch-request"
 	// ConfigVariable is the environment variable that holds a Config as JSON.

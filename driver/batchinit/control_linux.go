@@ -11,11 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Requests reach the init by named pipes in /dev/shm, where every task can write.
+// Requests reach the init by these named pipes in pipeDir.
 const (
-	controlPipe = "/dev/shm/.joule-control" // one message per line
-	stdinPipe   = "/dev/shm/.joule-stdin"
+	controlPipe = "/.joule-control" // one message per line
+	stdinPipe   = "/.joule-stdin"
 )
+
+const sharedMemoryDir = "/dev/shm"
+
+func pipeDir() string {
+	if _, err := os.Stat(PipeDir); err != nil { // hostd of release 0.6 doesn't mount it
+		return sharedMemoryDir
+	}
+	return PipeDir
+}
 
 // The messages on controlPipe besides the verbs Start, Release, Say, Loaded, Stored, Failed, Resumable, WantInput and NotFetched.
 const (

@@ -67,7 +67,7 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 		}
 	}
 	_ = os.Remove(endedPath()) // only a restarted task has one
-	control, err := listen(controlPipe, endStdin)
+	control, err := listen(pipeDir()+controlPipe, endStdin)
 	if err != nil {
 		return ExitAbandoned, err
 	}
@@ -81,8 +81,6 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 	if !c.AwaitRelease && !c.StoresInBucket() {
 		return exit, err
 	}
-	killOthers() // leftover children would go on changing the results
-	freeSharedMemory()
 	if werr := markEnded(exit); werr != nil {
 		return ExitIncomplete, errors.Join(err, werr)
 	}
@@ -107,6 +105,17 @@ func (l *listener) notStoredError(exit int) error {
 
 // runCommand runs the command, with a guard if the task has a checkpoint.
 func runCommand(c Config, args []string, run func([]string) int) int {
+	runAndFree := func() int {
+		if !c.AwaitRelease && !c.StoresInBucket() {
+			return run(args)
+		}
+		release := reserveMemory()
+		exit := run(args)
+		release()
+		killOthers() // leftover children would go on changing the results
+		freeSharedMemory()
+		return exit
+	}
 	files := taskFiles()
 	if c.Mounts().AnySaved() {
 		ended := make(chan struct{})
@@ -114,9 +123,9 @@ func runCommand(c Config, args []string, run func([]string) int) int {
 		go files.watchPauses(ended)
 	}
 	if _, err := os.Stat(files.TaskDir + CheckpointDir); err != nil {
-		return run(args)
+		return runAndFree()
 	}
-	return files.guarded(func() int { return run(args) })
+	return files.guarded(runAndFree)
 }
 
 func endedPath() string { return filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile) }
@@ -133,11 +142,11 @@ func markEnded(exit int) error {
 // replaceStdin makes stdinPipe the standard input that the command inherits. The init keeps a
 // writer open until end is called, so that a broken connection never looks like the input's end.
 func replaceStdin() (end func(), err error) {
-	writer, err := openPipe(stdinPipe, os.O_RDWR)
+	writer, err := openPipe(pipeDir()+stdinPipe, os.O_RDWR)
 	if err != nil {
 		return nil, err
 	}
-	reader, err := unix.Open(stdinPipe, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	reader, err := unix.Open(pipeDir()+stdinPipe, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package batchinit
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"strings"
 
@@ -39,22 +38,28 @@ func execWithOOMScore(score int, command []string) error {
 	if err != nil {
 		return err
 	}
+	raiseOOMScore(score)
+	return unix.Exec(path, command, os.Environ())
+}
+
+func raiseOOMScore(score int) {
 	const file = "/proc/self/oom_score_adj" // some runtimes lack it
 	text, _ := os.ReadFile(file)
 	inherited, _ := strconv.Atoi(strings.TrimSpace(string(text)))
 	_ = os.WriteFile(file, []byte(strconv.Itoa(min(inherited+score, oomScoreMax))), 0)
-	return unix.Exec(path, command, os.Environ())
+}
+
+// reserveMemory holds what freeSharedMemory needs. The size of /dev/shm doesn't count inodes, so small files can use all other memory.
+func reserveMemory() (release func()) {
+	const bytes = 2 << 20
+	reserve, _ := unix.Mmap(-1, 0, bytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_POPULATE)
+	return func() { _ = unix.Munmap(reserve) } // fails only if Mmap has
 }
 
 // freeSharedMemory removes an ended command's files from /dev/shm, because sending the results needs memory.
 func freeSharedMemory() {
-	if os.Getpid() != 1 { // outside a container, the directory is the host's
-		return
-	}
-	paths, _ := filepath.Glob("/dev/shm/*") // the pattern is valid
-	for _, path := range paths {
-		if path != controlPipe && path != stdinPipe {
-			_ = os.RemoveAll(path)
-		}
+	isInContainer := os.Getpid() == 1
+	if isInContainer && pipeDir() != sharedMemoryDir {
+		_ = os.RemoveAll(sharedMemoryDir) // the mount point stays
 	}
 }

@@ -32,7 +32,10 @@ func serve(verb, argument string) error {
 
 // serveRun carries out a request that needs the init.
 func serveRun(verb, argument string) error {
-	control, err := openPipe(controlPipe, os.O_WRONLY)
+	if verb == Save || verb == SaveVolumes {
+		raiseOOMScore(oomScoreMax) // without memory for both, the save fails, and the command goes on
+	}
+	control, err := openPipe(pipeDir()+controlPipe, os.O_WRONLY)
 	if err != nil {
 		return err
 	}
@@ -119,7 +122,7 @@ func printFingerprint(dir string) error {
 }
 
 func copyStdin() error {
-	pipe, err := openPipe(stdinPipe, os.O_WRONLY)
+	pipe, err := openPipe(pipeDir()+stdinPipe, os.O_WRONLY)
 	if err != nil {
 		return err
 	}

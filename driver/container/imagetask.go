@@ -14,6 +14,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nofollow"
@@ -119,6 +120,9 @@ func (r *Runner) ociTask(req *hostapi.StartRequest, containerID string) (*oci.Ta
 		t.Ulimits = append(t.Ulimits, u)
 	}
 	applyJobKeys(t, &req.JobKeys)
+	if req.Env[batchinit.ConfigVariable] != "" {
+		t.Tmpfs = append(t.Tmpfs, oci.Tmpfs{Target: batchinit.PipeDir, Bytes: 4096})
+	}
 	if t.ShmBytes == 0 {
 		t.ShmBytes = defaultShmBytes(req)
 	}

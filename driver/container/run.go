@@ -49,6 +49,10 @@ func Stream(ctx context.Context, spec *shim.Spec, args []string, in io.Reader, o
 	go func() { ended <- cmd.Wait() }()
 	select {
 	case err := <-ended:
+		const exitKilled = 128 + 9
+		if cmd.ProcessState.ExitCode() == exitKilled {
+			return fmt.Errorf("%w: the task's process for this was killed, perhaps because --memory leaves no room for it", err)
+		}
 		if err != nil {
 			return fmt.Errorf("%w: %q", err, bytes.TrimSpace(stderr))
 		}

@@ -105,7 +105,11 @@ func (r *imageRig) push(tag string, cfg v1.Config, files map[string]string) stri
 	add(&tar.Header{Name: "etc/passwd", Typeflag: tar.TypeReg, Mode: 0o644}, []byte("root:x:0:0::/root:/bin/x\nada:x:1000:1000::/work:/bin/x\n"))
 	add(&tar.Header{Name: "etc/group", Typeflag: tar.TypeReg, Mode: 0o644}, []byte("root:x:0:\nada:x:1000:\nteam:x:2000:ada\n"))
 	for name, body := range files {
-		add(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644}, []byte(body))
+		mode := int64(0o644)
+		if strings.HasPrefix(name, "bin/") {
+			mode = 0o755
+		}
+		add(&tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: mode}, []byte(body))
 	}
 	if err := w.Close(); err != nil {
 		r.t.Fatal(err)

@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -9,11 +10,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
@@ -22,19 +27,12 @@ import (
 func TestRealInitSurvivesOOM(t *testing.T) {
 	r := newImageRig(t, "")
 	ref := r.push("app:1", v1.Config{Entrypoint: []string{"/bin/escape"}}, nil)
-	shimPath := filepath.Join(r.dir, "joule-shim") // so far the test's binary, which can't run in an image
-	program := staticProgram(t, "../joule-shim")
-	if err := os.Remove(shimPath); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Symlink(program, shimPath); err != nil {
-		t.Fatal(err)
-	}
+	r.useRealInit(t)
 	n := 0
-	start := func(t *testing.T, command, config string, args ...string) *hostapi.StartRequest {
+	start := func(t *testing.T, command, config string) *hostapi.StartRequest {
 		t.Helper()
 		n++
-		req := r.imageTask(n, ref, append([]string{command}, args...)...)
+		req := r.imageTask(n, ref, command)
 		req.Init, req.MemoryMiB, req.User = true, 32, "ada"
 		req.Env = map[string]string{batchinit.ConfigVariable: config, "NOMAD_TASK_DIR": "/local", "NOMAD_MEMORY_LIMIT": "32"}
 		if _, err := r.client.Start(t.Context(), req); err != nil {
@@ -42,24 +40,6 @@ func TestRealInitSurvivesOOM(t *testing.T) {
 		}
 		return req
 	}
-	t.Run("run/shm", func(t *testing.T) {
-		req := start(t, "gorge", `{"await_release": true}`, "/dev/shm/batch")
-		var code []byte
-		var pid int
-		r.await("the command's end", func() bool {
-			code, _ = os.ReadFile(filepath.Join(req.LocalDir, batchinit.EndedFile))
-			st, err := r.client.Task(t.Context(), req.ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			pid = st.Pid
-			return len(code) > 0 || st.Exit != nil
-		})
-		left, err := os.ReadDir(fmt.Sprintf("/proc/%d/root/dev/shm", pid))
-		if string(code) != "3" || len(left) != 1 {
-			t.Errorf("got exit code %q and the files %v (%v), want a failed write, and only the init's pipe", code, left, err)
-		}
-	})
 	for _, command := range []string{"memorybomb", "swarm"} {
 		t.Run("run/"+command, func(t *testing.T) {
 			req := start(t, command, `{"await_release": true}`)
@@ -91,6 +71,61 @@ func TestRealInitSurvivesOOM(t *testing.T) {
 			defer func() { _ = resp.Body.Close() }()
 			if body, err := io.ReadAll(resp.Body); !strings.Contains(string(body), "more memory than") {
 				t.Errorf("got %q, %v, want the input to fail for lack of memory", body, err)
+			}
+		})
+	}
+}
+
+func (r *imageRig) useRealInit(t *testing.T) {
+	shimPath := filepath.Join(r.dir, "joule-shim") // so far the test's binary, which can't run in an image
+	program := staticProgram(t, "../joule-shim")
+	if err := os.Remove(shimPath); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Symlink(program, shimPath); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Killing a shell frees almost no memory, and none of its files in /dev/shm.
+func TestR3_RealInitOutlivesSharedMemory(t *testing.T) {
+	r := newImageRig(t, "")
+	busybox, err := os.ReadFile("/bin/busybox")
+	if err != nil {
+		t.Skip("needs busybox-static")
+	}
+	ref := r.push("shell:1", v1.Config{Entrypoint: []string{"/bin/sh", "-c"}}, map[string]string{"bin/sh": string(busybox)})
+	r.useRealInit(t)
+	for n, c := range []struct{ name, script, exit string }{
+		{"one large file", "cat /dev/zero >/dev/shm/a", "1"},
+		{"many empty files", "while :; do : >/dev/shm/$((i += 1)); done", "137"},
+		{"a clean-up", "cd /dev/shm; rm -rf $(ls -A)", "0"},
+		{"a save", "sleep 3600 | " + batchinit.ConfigVariable + "={} " + batchinit.Program + " " + batchinit.Flag + " " + batchinit.SaveVolumes + ` '{"Volumes": [{}]}' &
+			until [ -e /local/.joule-saving ]; do sleep 0.1; done; grep -qx 1000 /proc/$!/oom_score_adj`, "0"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			req := r.imageTask(n+1, ref, c.script)
+			req.Init, req.MemoryMiB = true, 64
+			req.Env = map[string]string{batchinit.ConfigVariable: `{"await_release": true}`, "NOMAD_TASK_DIR": "/local", "NOMAD_MEMORY_LIMIT": "64"}
+			st := testkit.Must(r.client.Start(t.Context(), req))
+			var exit []byte
+			r.await("the command's end", func() bool {
+				exit, _ = os.ReadFile(filepath.Join(req.LocalDir, batchinit.EndedFile))
+				st = testkit.Must(r.client.Task(t.Context(), req.ID))
+				return len(exit) > 0 || st.Exit != nil
+			})
+			left, err := os.ReadDir(fmt.Sprintf("/proc/%d/root/dev/shm", st.Pid))
+			if string(exit) != c.exit || len(left) > 0 || err != nil {
+				t.Fatalf("got exit code %q and %d files (%v), want %s and none", exit, len(left), err, c.exit)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			spec := &shim.Spec{Runtime: st.Runtime, RuntimeRoot: st.RuntimeRoot, ContainerID: st.ContainerID, Bundle: st.Bundle}
+			request := []string{batchinit.Program, batchinit.Flag, batchinit.ExitCode}
+			testkit.NoError(t, container.Stream(ctx, spec, request, nil, io.Discard))
+			err = container.Stream(ctx, spec, []string{"/bin/sh", "-c", "kill -9 $$"}, nil, io.Discard)
+			if !strings.Contains(fmt.Sprint(err), "--memory") {
+				t.Errorf("a killed request gives %v", err)
 			}
 		})
 	}

@@ -54,12 +54,6 @@ func (t *task) notify(text string) {
 	}
 }
 
-func (t *task) hasNotice(text string) bool {
-	t.notices.mu.Lock()
-	defer t.notices.mu.Unlock()
-	return slices.Contains(t.notices.texts, text)
-}
-
 // watchNotices checks running tasks for blocked connections, OOM kills, and faulty or idle GPUs,
 // until hostd ends.
 func (d *daemon) watchNotices() {

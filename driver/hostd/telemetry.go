@@ -3,6 +3,7 @@ package hostd
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -40,7 +41,7 @@ func (t *task) reportOutput() {
 			roundsLeft--
 		}
 		add(tail.Read(roundsLeft == 0)...)
-		if !hasLoggedIdle && t.hasNotice(idle) {
+		if !hasLoggedIdle && slices.Contains(t.notices.all(), idle) {
 			hasLoggedIdle = true
 			add(container.LogLine{Stream: "joule", Position: 2, Text: idle})
 		}
