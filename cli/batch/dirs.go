@@ -174,7 +174,7 @@ func (a *attempt) fetchOut(ctx context.Context) (refused []string, err error) {
 	if isLocal(a.spec.Checkpoint) {
 		checkpoint = a.spec.Checkpoint
 	}
-	if err := localdirs.NoteResults(checkpoint, a.spec.Out, got.Names); err != nil {
+	if err := a.local.NoteResults(checkpoint, a.spec.Out, got.Names); err != nil {
 		a.printStatus("%s: %v", a.name, err)
 	}
 	defer a.local.Store()

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -233,4 +234,23 @@ func TestR6_AnAttachedRunsResultsInACheckpointStay(t *testing.T) {
 			t.Errorf("without its list, it says %q", a.lastStatus)
 		}
 	}
+}
+
+func TestR6_ParallelFetchesListAllTheirResults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSharedDir(t, ".joule-results= a/m= b/m= c/m= d/m= e/m= f/m=")
+		var fetches sync.WaitGroup
+		for _, out := range "abcdef" {
+			fetches.Go(func() {
+				local := &localdirs.Record{CacheDir: s.cache}
+				if err := local.NoteResults("", s.dir+"/"+string(out), []string{"m"}); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		fetches.Wait()
+		if list := string(testkit.Must(os.ReadFile(s.dir + "/.joule-results"))); strings.Count(list, "/m") != 6 {
+			t.Errorf("got %q", list)
+		}
+	})
 }

@@ -146,7 +146,7 @@ func (vs *volumes) getOut(run *endedRun, last *joulev1.VolumeSnapshot, dir strin
 		results.KeepIfNewer = run.to.SentOut.Changed(dir) // another run may have finished them
 	}
 	err := vs.getDir(run, last, results)
-	if err := localdirs.NoteResults(run.to.Checkpoint, dir, results.Names); err != nil {
+	if err := run.to.Local.NoteResults(run.to.Checkpoint, dir, results.Names); err != nil {
 		vs.in.Hint("%s: %v", run.name, err)
 	}
 	if len(results.Kept) > len(run.to.SentOut.Only(results.Kept)) { // the run has made these itself

@@ -32,8 +32,14 @@ func (s Shared) Lock(isExclusive bool) (unlock func(), _ error) {
 
 // TakeTurn waits until no other command fetches into the directory, or starts a run from it.
 func (s Shared) TakeTurn(ctx context.Context, hint func(format string, args ...any)) (end func(), _ error) {
+	return s.awaitLock(ctx, turnFile, hint)
+}
+
+const turnFile = "update.lock"
+
+func (s Shared) awaitLock(ctx context.Context, name string, hint func(format string, args ...any)) (unlock func(), _ error) {
 	for tooLong := time.After(5 * time.Second); ; {
-		if end, err := s.lock("update.lock", true); err == nil {
+		if end, err := s.lock(name, true); err == nil {
 			return end, nil
 		}
 		select {
@@ -47,10 +53,12 @@ func (s Shared) TakeTurn(ctx context.Context, hint func(format string, args ...a
 }
 
 // TakeTurnSoon is TakeTurn for an attached run. It goes on without a turn after 10 s, because its task is billed, and may be about to be killed.
-func (s Shared) TakeTurnSoon() (end func()) {
+func (s Shared) TakeTurnSoon() (end func()) { return s.lockSoon(turnFile) }
+
+func (s Shared) lockSoon(name string) (unlock func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	end, err := s.TakeTurn(ctx, func(string, ...any) {})
+	end, err := s.awaitLock(ctx, name, func(string, ...any) {})
 	if err != nil {
 		return func() {}
 	}

@@ -35,16 +35,16 @@ func ResultsIn(checkpoint, out string, fetched []string) (names []string) {
 }
 
 // NoteResults lists a run's results in its checkpoint, which may be "", and in every other checkpoint that contains them.
-func NoteResults(checkpoint, out string, fetched []string) (err error) {
+func (r *Record) NoteResults(checkpoint, out string, fetched []string) (err error) {
 	if len(fetched) == 0 {
 		return nil
 	}
 	if checkpoint != "" {
-		err = Shared{checkpoint: checkpoint}.addResults(out, fetched)
+		err = Share(r.CacheDir, checkpoint).addResults(out, fetched)
 	}
 	for dir := realPath(out); err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, absent := os.Lstat(filepath.Join(dir, ResultsFile)); absent == nil {
-			err = Shared{checkpoint: dir}.addResults(out, fetched)
+		if _, statErr := os.Lstat(filepath.Join(dir, ResultsFile)); statErr == nil {
+			err = Share(r.CacheDir, dir).addResults(out, fetched)
 		}
 	}
 	return err
@@ -70,6 +70,8 @@ func ExpectResults(checkpoint, out string) error {
 
 // addResults also drops the results that the checkpoint no longer has.
 func (s Shared) addResults(out string, fetched []string) error {
+	unlock := s.lockSoon("results.lock")
+	defer unlock()
 	list := s.resultsList()
 	if err := list.write(s.existing(list.read(), ResultsIn(s.checkpoint, out, fetched))); err != nil {
 		return fmt.Errorf("%s wasn't updated, so a later run could delete the results in %s: %w", ResultsFile, s.checkpoint, err)
