@@ -81,6 +81,8 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 	if !c.AwaitRelease && !c.StoresInBucket() {
 		return exit, err
 	}
+	killOthers() // leftover children would go on changing the results
+	freeSharedMemory()
 	if werr := markEnded(exit); werr != nil {
 		return ExitIncomplete, errors.Join(err, werr)
 	}
@@ -105,16 +107,12 @@ func (l *listener) notStoredError(exit int) error {
 
 // runCommand runs the command, with a guard if the task has a checkpoint.
 func runCommand(c Config, args []string, run func([]string) int) int {
-	runAndFree := func() int {
-		if !c.AwaitRelease && !c.StoresInBucket() {
-			return run(args)
+	runWithReserve := func() int {
+		if c.AwaitRelease || c.StoresInBucket() {
+			release := reserveMemory()
+			defer release()
 		}
-		release := reserveMemory()
-		exit := run(args)
-		release()
-		killOthers() // leftover children would go on changing the results
-		freeSharedMemory()
-		return exit
+		return run(args)
 	}
 	files := taskFiles()
 	if c.Mounts().AnySaved() {
@@ -123,9 +121,9 @@ func runCommand(c Config, args []string, run func([]string) int) int {
 		go files.watchPauses(ended)
 	}
 	if _, err := os.Stat(files.TaskDir + CheckpointDir); err != nil {
-		return runAndFree()
+		return runWithReserve()
 	}
-	return files.guarded(runAndFree)
+	return files.guarded(runWithReserve)
 }
 
 func endedPath() string { return filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile) }

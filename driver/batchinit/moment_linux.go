@@ -169,7 +169,8 @@ func (m *moment) saveEnded() (outcome volume.Outcome, err error) {
 		}
 	}
 	if m.hasCheckpoint && torn != "" {
-		outcome = volume.Outcome{Torn: torn, IsSalvaged: true, IsFirst: !m.history.hasCheckpoint()}
+		hasPrevious := m.history.hasCheckpoint()
+		outcome = volume.Outcome{Torn: torn, IsSalvaged: hasPrevious || m.request.KnowsSalvage, IsFirst: !hasPrevious}
 	}
 	return outcome, m.finish()
 }

@@ -50,8 +50,8 @@ func Stream(ctx context.Context, spec *shim.Spec, args []string, in io.Reader, o
 	select {
 	case err := <-ended:
 		const exitKilled = 128 + 9
-		if cmd.ProcessState.ExitCode() == exitKilled {
-			return fmt.Errorf("%w: the task's process for this was killed, perhaps because --memory leaves no room for it", err)
+		if cmd.ProcessState.ExitCode() == exitKilled && len(stderr) == 0 {
+			return fmt.Errorf("%w: the transfer was killed, perhaps for lack of memory (--memory)", err)
 		}
 		if err != nil {
 			return fmt.Errorf("%w: %q", err, bytes.TrimSpace(stderr))

@@ -105,7 +105,7 @@ func TestR3_RealInitOutlivesSharedMemory(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			req := r.imageTask(n+1, ref, c.script)
-			req.Init, req.MemoryMiB = true, 64
+			req.Init, req.MemoryMiB, req.User, req.ReadOnlyRoot = true, 64, "ada", true
 			req.Env = map[string]string{batchinit.ConfigVariable: `{"await_release": true}`, "NOMAD_TASK_DIR": "/local", "NOMAD_MEMORY_LIMIT": "64"}
 			st := testkit.Must(r.client.Start(t.Context(), req))
 			var exit []byte

@@ -69,6 +69,7 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 		request.Volumes = append(request.Volumes, batchinit.VolumeRequest{Mount: v.mount, IsCurrent: v.isCurrent, HasEnded: hasEnded,
 			CanCompress: v.CanCompress && r.Config.ClientAfter06})
 	}
+	request.KnowsSalvage = r.Config.ClientAfter06 && volumes[0].CanCommitAll
 	began := time.Now()
 	var sequel remote.Sequel
 	if r.spansBuckets() && slices.Contains(r.volumes, volumes[0]) { // rescued results belong to no checkpoint
@@ -150,8 +151,13 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 	if err != nil {
 		return fmt.Errorf("the last snapshot wasn't saved: %w", err)
 	}
+	if saved.Torn != "" && len(r.state.Staged) > 0 && r.state.Checkpoint == unknownFingerprint { // a lost host's archive may still arrive
+		saved.IsSalvaged = true
+	}
 	if saved.IsSalvaged {
 		r.state.Staged = nil
+	}
+	if saved.Torn != "" {
 		r.reporter.note(ctx, describeSalvage(saved))
 	}
 	*isStored = true
@@ -160,10 +166,14 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 
 // describeSalvage says where the files are that don't belong to the checkpoint.
 func describeSalvage(saved remote.Saved) string {
+	text := "the previous checkpoint stays: " + saved.Torn
 	if saved.IsFirst {
-		return "no checkpoint was saved: " + saved.Torn + stagedIn(saved).describe()
+		text = "no checkpoint was saved: " + saved.Torn
 	}
-	return "the previous checkpoint stays: " + saved.Torn + stagedIn(saved).describe()
+	if saved.IsSalvaged {
+		text += stagedIn(saved).describe()
+	}
+	return text
 }
 
 // release lets other tasks write.

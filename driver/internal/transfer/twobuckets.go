@@ -57,7 +57,7 @@ func (s staged) describe() string {
 		return ""
 	}
 	slices.Sort(names)
-	return "; the volumes keep their earlier snapshots, and their later files are in " + strings.Join(names, ", ")
+	return "; the volumes stay as they were, and their later files are in " + strings.Join(names, ", ")
 }
 
 // addTo returns an archive with the snapshots in its header.

@@ -44,7 +44,7 @@ type Volume struct {
 	sentLog *os.File                // ResumeFile; nil: there is none, or another put has it
 
 	CanCompress  bool // the upload may use the format that release 0.6 can't read
-	canCommitAll bool // the server that began the upload can
+	CanCommitAll bool // the server that began the upload can
 }
 
 func (v *Volume) step(ctx context.Context, step *joulev1.VolumeStep) (*joulev1.VolumeStepResult, error) {
@@ -83,7 +83,7 @@ func (v *Volume) Begin(ctx context.Context) error {
 		}
 		if !result.Wait {
 			v.Head, v.Base, v.upload, v.sent = result.Snapshot, result.Base, result.Upload, map[volume.Object]bool{}
-			v.canCommitAll, v.CanCompress = result.CanCommitAll, result.CanCompress
+			v.CanCommitAll, v.CanCompress = result.CanCommitAll, result.CanCompress
 			return nil
 		}
 		select {
@@ -106,7 +106,7 @@ func (v *Volume) Close(ctx context.Context) error {
 
 // Promote makes salvaged snapshots of any of a task's volumes the newest.
 func (v *Volume) Promote(ctx context.Context, snapshots []uint64) error {
-	if v.HasBegun() && !v.canCommitAll { // the servers were rolled back to release 0.6
+	if v.HasBegun() && !v.CanCommitAll { // the servers were rolled back to release 0.6
 		return nil
 	}
 	_, err := v.step(ctx, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_PROMOTE, Snapshots: snapshots})

@@ -68,7 +68,7 @@ func UploadAll(ctx context.Context, volumes []*Volume, peer Peer, sequel Sequel)
 		if err != nil {
 			return err
 		}
-		awaitsPromotion := sequel != nil && volumes[0].canCommitAll
+		awaitsPromotion := sequel != nil && volumes[0].CanCommitAll
 		err = saved.add(ctx, changed, saved.IsSalvaged || awaitsPromotion)
 		if err != nil || sequel == nil || saved.Skipped != "" {
 			return err
@@ -135,7 +135,7 @@ func commit(ctx context.Context, parts []*sending, isSalvaged bool) (snapshots [
 		all.Commits = append(all.Commits, &joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_COMMIT,
 			Volume: s.Name, Upload: s.upload, Snapshot: s.Base.GetId(), Manifest: s.manifest})
 	}
-	if parts[0].canCommitAll && (len(parts) > 1 || isSalvaged) {
+	if parts[0].CanCommitAll && (len(parts) > 1 || isSalvaged) {
 		result, err := parts[0].step(ctx, all)
 		if err == nil && len(result.Committed) != len(parts) {
 			err = fmt.Errorf("the server has committed %d of %d snapshots", len(result.Committed), len(parts))

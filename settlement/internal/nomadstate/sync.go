@@ -161,8 +161,8 @@ func (m *Mirror) want(epoch int, before [kinds]table, indexes [kinds]uint64) {
 
 // reached returns no channel once the wait for indexes is over. With a channel, the error is that of the last list.
 func (m *Mirror) reached(epoch int, indexes [kinds]uint64) (progress <-chan struct{}, _ error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.mu.RLock()
+	defer m.mu.RUnlock()
 	if epoch != m.epoch {
 		return nil, errStartedAgain
 	}

@@ -355,3 +355,23 @@ func TestV3_ATaskThatIsStoppedWhileItWaitsForRoomSavesItsLastFiles(t *testing.T)
 		s.wantFiles("the last save", s.stored(false), task.left)
 	})
 }
+
+// Release 0.6 neither reads nor stores salvaged snapshots.
+func TestR3_Release06GetsTheResultsOfACommandKilledBeforeItsFirstCheckpoint(t *testing.T) {
+	for _, old := range []string{"client", "servers"} {
+		t.Run(old, func(t *testing.T) {
+			simulate(t, 1, func(s *simulation) {
+				s.config.ClientAfter06, s.hasOlderServers = old != "client", old == "servers"
+				s.config.VolumesEvery = time.Hour
+				s.steps[1] = append(s.steps[1], operation{"overwrite", "out/text", "x"})
+				task := s.startTask()
+				time.Sleep(5 * time.Second)
+				task.mustCrash.Store(true)
+				exit := task.wait()
+				if s.stored(false)["out/text"] == "" {
+					s.t.Errorf("old %s: no results; exit code %d, and the record says %q", old, exit, task.lastReport().Detail)
+				}
+			})
+		})
+	}
+}
