@@ -68,6 +68,9 @@ func (f Files) awaitFetch() string {
 		}
 		<-poll.C
 	}
+	if isFetched && f.whyTorn() != "" {
+		return "torn"
+	}
 	return strconv.FormatBool(isFetched)
 }
 

@@ -89,3 +89,13 @@ func TestR4_ATaskThatNeedsNoFilesStartsWithoutItsClient(t *testing.T) {
 		}
 	})
 }
+
+func TestR3_TheHostLearnsThatAClientLacksTheLastCheckpoint(t *testing.T) {
+	for isFetched, want := range map[bool]string{true: "torn", false: "false"} {
+		f := Files{TaskDir: t.TempDir()}
+		testkit.NoError(t, f.writeJSON(endingFile, ending{Torn: "killed"}), f.writeJSON(fetchedFile, isFetched))
+		if got := f.awaitFetch(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

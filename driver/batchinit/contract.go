@@ -84,7 +84,7 @@ type MomentRequest struct {
 const (
 	WantInput  = "want-input"  // from hostd, before Loaded: the client must send /in
 	NotFetched = "not-fetched" // from the client, before Release: it lacks some of the results
-	AwaitFetch = "await-fetch" // print "true" if the client has the results, "false" if it is given up, or else "waiting" after 2 s
+	AwaitFetch = "await-fetch" // print "true" if the client has the results, "torn" if it has them without the last checkpoint, "false" if it is given up, or else "waiting" after 2 s
 )
 
 // VolumeRequest names a volume of the task.

@@ -15,11 +15,12 @@ func (f *Facts) judgeFiles(attempt *joulev1.RunAttempt) {
 	}
 	if !files.Complete && f.initHasFinished(attempt) { // the last report was lost
 		files.Complete, files.SavedUnixMs = true, attempt.EndedUnixMs
+		files.WritesLost = false
 		if attempt.GetExitCode() == 0 { // after a crash, the detail may say what the last save has left out
 			files.Detail = ""
 		}
 	}
-	files.WritesLost = !files.Complete
+	files.WritesLost = files.WritesLost || !files.Complete // a host reports a dropped checkpoint
 }
 
 // initHasFinished reports whether the task's init has passed its command's exit code on, which it does after the last save.
@@ -70,6 +71,8 @@ func DescribeFiles(files *joulev1.RunFiles, moment func(unixMs int64) string) st
 	switch {
 	case files == nil:
 		return ""
+	case files.Complete && files.WritesLost:
+		text = "saved at " + moment(files.SavedUnixMs) + ", but without the last checkpoint"
 	case files.SavedUnixMs == 0 && files.Complete:
 		text = "all saved"
 	case files.SavedUnixMs == 0:

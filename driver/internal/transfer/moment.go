@@ -158,6 +158,7 @@ func (r *Run) storeVolumes(ctx context.Context, volumes []*mounted, isStored *bo
 		r.state.Staged = nil
 	}
 	if saved.Torn != "" {
+		r.reporter.dropCheckpoint()
 		r.reporter.note(ctx, describeSalvage(saved))
 	}
 	*isStored = true

@@ -31,6 +31,7 @@ type filesState struct {
 	BucketWait  time.Duration `json:"bucket_wait_ns"`
 	Detail      string        `json:"detail"`
 	Note        string        `json:"note"` // becomes the last Detail
+	IsTorn      bool          `json:"torn"` // the last checkpoint was dropped
 }
 
 // reporter tells the task's log and the run's record how far the files are saved (rule R3). It is safe for concurrent use.
@@ -126,6 +127,11 @@ func (r *reporter) note(ctx context.Context, text string) {
 	r.run.say(ctx, "%s", text)
 }
 
+// dropCheckpoint records that the command's last writes to its checkpoint are lost.
+func (r *reporter) dropCheckpoint() {
+	r.update(func() { r.files.IsTorn = true })
+}
+
 // complete sends the last report of a task whose last files are saved.
 func (r *reporter) complete(ctx context.Context, ended time.Time) {
 	r.update(func() {
@@ -159,7 +165,7 @@ func (r *reporter) send(ctx context.Context) {
 		return
 	}
 	report := &joulev1.RunFiles{SavedUnixMs: files.SavedUnixMs, Complete: files.IsComplete || !r.run.Config.StoresInBucket(),
-		BucketWaitMs: files.BucketWait.Milliseconds(), Detail: fmt.Sprintf("%.900s", strings.ToValidUTF8(files.Detail, "?"))}
+		WritesLost: files.IsTorn, BucketWaitMs: files.BucketWait.Milliseconds(), Detail: fmt.Sprintf("%.900s", strings.ToValidUTF8(files.Detail, "?"))}
 	step, _ := proto.Marshal(&joulev1.VolumeStep{Action: joulev1.VolumeAction_VOLUME_ACTION_REPORT, Files: report}) // the text is UTF-8 now
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()

@@ -53,6 +53,10 @@ func (r *Run) stopAwaitingClient(ctx context.Context) {
 func (r *Run) awaitClient(ctx context.Context, isUrgent func() bool) bool {
 	for {
 		answer, err := r.ask(ctx, batchinit.AwaitFetch, "")
+		if err == nil && answer == "torn" {
+			r.reporter.dropCheckpoint()
+			return true
+		}
 		if err != nil || answer != "waiting" || isUrgent() {
 			return err == nil && answer == "true"
 		}

@@ -81,6 +81,7 @@ func (r *Run) saveLastCheckpoint(ctx context.Context, request batchinit.SaveRequ
 		return false, err
 	}
 	if answer.Skipped != "" && r.reporter.current().Note == "" { // otherwise the volumes' last save has said it
+		r.reporter.dropCheckpoint()
 		r.reporter.note(ctx, "the previous checkpoint stays: "+answer.Skipped)
 	}
 	return answer.Postponed, nil

@@ -70,9 +70,11 @@ func (r *Report) addTo(attempt *joulev1.RunAttempt, now time.Time) {
 		SavedUnixMs:  max(saved, old.GetSavedUnixMs()),
 		BucketWaitMs: max(waited, old.GetBucketWaitMs()),
 		Complete:     r.Files.GetComplete() || old.GetComplete(),
+		WritesLost:   r.Files.GetWritesLost(),
 		Detail:       r.Files.GetDetail(),
 	}
 	if old.GetComplete() {
+		attempt.Files.WritesLost = old.WritesLost
 		attempt.Files.Detail = old.Detail
 	}
 }

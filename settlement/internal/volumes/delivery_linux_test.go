@@ -375,3 +375,22 @@ func TestR3_Release06GetsTheResultsOfACommandKilledBeforeItsFirstCheckpoint(t *t
 		})
 	}
 }
+
+func TestR3_EveryRouteReportsADroppedCheckpoint(t *testing.T) {
+	for route, config := range map[string]batchinit.Config{
+		"detached": {Volumes: "run.1:/checkpoint:results", VolumesEvery: time.Second},
+		"attached": {AwaitRelease: true, RescueVolume: "run.1:/checkpoint:results"},
+		"s3":       {CheckpointEvery: time.Second},
+	} {
+		simulate(t, 1, func(s *simulation) {
+			s.config, s.clientFetches = config, config.AwaitRelease
+			task := s.startTask()
+			time.Sleep(5 * time.Second)
+			task.mustCrash.Store(true)
+			task.wait()
+			if report := task.lastReport(); !report.GetComplete() || !report.GetWritesLost() {
+				s.t.Errorf("%s: got %v", route, report)
+			}
+		})
+	}
+}

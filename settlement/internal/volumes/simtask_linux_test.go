@@ -328,6 +328,9 @@ func (t *simTask) request(ctx context.Context, verb, argument string, in io.Read
 // awaitFetch plays an init whose client takes six seconds, or is given up after two minutes.
 func (t *simTask) awaitFetch() string {
 	polls := t.idlePolls.Add(1)
+	if t.clientFetches && t.mustCrash.Load() {
+		return "torn"
+	}
 	if t.clientFetches && polls > 3 || polls > 60 {
 		return fmt.Sprint(t.clientFetches)
 	}

@@ -462,7 +462,7 @@ type RunFiles struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SavedUnixMs   int64                  `protobuf:"varint,1,opt,name=saved_unix_ms,json=savedUnixMs,proto3" json:"saved_unix_ms,omitempty"`    // all that the command had written by then is saved; 0: no save is known
 	Complete      bool                   `protobuf:"varint,2,opt,name=complete,proto3" json:"complete,omitempty"`                               // the command has ended, and its last files are saved
-	WritesLost    bool                   `protobuf:"varint,3,opt,name=writes_lost,json=writesLost,proto3" json:"writes_lost,omitempty"`         // it has ended without that last save, so what it wrote after saved_unix_ms may be lost
+	WritesLost    bool                   `protobuf:"varint,3,opt,name=writes_lost,json=writesLost,proto3" json:"writes_lost,omitempty"`         // it has ended without that last save, so what it wrote after saved_unix_ms may be lost. With complete: its last checkpoint was dropped
 	BucketWaitMs  int64                  `protobuf:"varint,4,opt,name=bucket_wait_ms,json=bucketWaitMs,proto3" json:"bucket_wait_ms,omitempty"` // billed time in which no command ran, because the region's bucket or servers failed
 	Detail        string                 `protobuf:"bytes,5,opt,name=detail,proto3" json:"detail,omitempty"`                                    // why the newest save has failed or left something out, for people
 	unknownFields protoimpl.UnknownFields
