@@ -76,7 +76,7 @@ type MomentRequest struct {
 	// Archives is for a checkpoint in the customer's bucket. Save's output then follows the volume.Outcome, unless
 	// the moment was skipped or the command has ended.
 	Archives *SaveRequest
-	// KnowsSalvage is false with a client or server of release 0.6. A volume with only a salvaged snapshot would be empty for those.
+	// KnowsSalvage is false with a client or server of release 0.6, which treats a volume with only salvaged snapshots as empty.
 	KnowsSalvage bool
 }
 

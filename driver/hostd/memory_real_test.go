@@ -107,6 +107,7 @@ func TestR3_RealInitOutlivesSharedMemory(t *testing.T) {
 			req := r.imageTask(n+1, ref, c.script)
 			req.Init, req.MemoryMiB, req.User, req.ReadOnlyRoot = true, 64, "ada", true
 			req.Env = map[string]string{batchinit.ConfigVariable: `{"await_release": true}`, "NOMAD_TASK_DIR": "/local", "NOMAD_MEMORY_LIMIT": "64"}
+			testkit.NoError(t, os.Mkdir(req.LocalDir+batchinit.CheckpointDir, 0o777))
 			st := testkit.Must(r.client.Start(t.Context(), req))
 			var exit []byte
 			r.await("the command's end", func() bool {
@@ -118,6 +119,7 @@ func TestR3_RealInitOutlivesSharedMemory(t *testing.T) {
 			if string(exit) != c.exit || len(left) > 0 || err != nil {
 				t.Fatalf("got exit code %q and %d files (%v), want %s and none", exit, len(left), err, c.exit)
 			}
+			testkit.Must(os.Stat(req.LocalDir + "/.joule-ending")) // says whether the checkpoint is sound
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			spec := &shim.Spec{Runtime: st.Runtime, RuntimeRoot: st.RuntimeRoot, ContainerID: st.ContainerID, Bundle: st.Bundle}

@@ -14,13 +14,16 @@ func (f *Facts) judgeFiles(attempt *joulev1.RunAttempt) {
 		return
 	}
 	if !files.Complete && f.initHasFinished(attempt) { // the last report was lost
-		files.Complete, files.SavedUnixMs = true, attempt.EndedUnixMs
-		files.WritesLost = false
+		const exitKilled = 137 // the init keeps no last checkpoint of a killed command
+		files.Complete, files.WritesLost = true, attempt.GetExitCode() == exitKilled
+		if !files.WritesLost {
+			files.SavedUnixMs = attempt.EndedUnixMs
+		}
 		if attempt.GetExitCode() == 0 { // after a crash, the detail may say what the last save has left out
 			files.Detail = ""
 		}
 	}
-	files.WritesLost = files.WritesLost || !files.Complete // a host reports a dropped checkpoint
+	files.WritesLost = files.WritesLost || !files.Complete
 }
 
 // initHasFinished reports whether the task's init has passed its command's exit code on, which it does after the last save.
@@ -72,7 +75,10 @@ func DescribeFiles(files *joulev1.RunFiles, moment func(unixMs int64) string) st
 	case files == nil:
 		return ""
 	case files.Complete && files.WritesLost:
-		text = "saved at " + moment(files.SavedUnixMs) + ", but without the last checkpoint"
+		text = "saved without a last checkpoint"
+		if files.SavedUnixMs != 0 {
+			text += "; the last whole save was at " + moment(files.SavedUnixMs)
+		}
 	case files.SavedUnixMs == 0 && files.Complete:
 		text = "all saved"
 	case files.SavedUnixMs == 0:

@@ -156,6 +156,7 @@ func TestWhatARunHasLost(t *testing.T) {
 		"no report of a lost host":  {allocs{lost(cutOff)}, 0, ""},
 		"the last report is lost":   {allocs{ended(exit(0))}, 1, allSaved},
 		"the same after a crash":    {allocs{ended(exit(3))}, 1, allSaved + "; its host says: slow"},
+		"the same after a kill":     {allocs{ended(exit(137))}, 1, "saved without a last checkpoint; the last whole save was at 1500; unsaved writes are lost; its host says: slow"},
 		"a failed copy":             {allocs{ended(exit(123))}, 1, someLost},
 		"a killed init":             {allocs{ended(&api.TaskEvent{Type: api.TaskTerminated, Signal: 9})}, 1, someLost},
 		"a stop":                    {allocs{cutOff}, 1, someLost},

@@ -300,7 +300,7 @@ func getVolume(vs *volumes, m volume.Mount) error {
 		return err
 	}
 	if s == nil {
-		return frame.Failf(frame.ExitNotFound, "after a killed command, `joule volume list NAME` shows a salvaged one, which NAME@NUMBER selects",
+		return frame.Failf(frame.ExitNotFound, "after a killed command, `joule volume list NAME` may show a salvaged snapshot, which NAME@SNAPSHOT selects",
 			"volume %q has no snapshot yet", m.Name)
 	}
 	return vs.in.Done(s, 0, "%s has snapshot %d, written by %s; %s had to be fetched", vs.in.Arg(1), s.Id, writerOf(s), render.BytesShown(uint64(vs.progress.Bytes)))

@@ -55,6 +55,7 @@ func (s Shared) awaitLock(ctx context.Context, name string, hint func(format str
 // TakeTurnSoon is TakeTurn for an attached run. It goes on without a turn after 10 s, because its task is billed, and may be about to be killed.
 func (s Shared) TakeTurnSoon() (end func()) { return s.lockSoon(turnFile) }
 
+// lockSoon goes on without the lock after 10 s.
 func (s Shared) lockSoon(name string) (unlock func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -96,7 +96,7 @@ func (r *Run) saveMoment(ctx context.Context, volumes []*mounted, hasEnded bool)
 			v.active = time.Time{}
 		}
 	}
-	if len(saved.Snapshots) > 0 && r.Config.CheckpointEvery == 0 {
+	if len(saved.Snapshots) > 0 && r.Config.CheckpointEvery == 0 && saved.Torn == "" {
 		r.reporter.savedAt(began)
 	}
 	return saved, err

@@ -135,7 +135,10 @@ func (r *reporter) dropCheckpoint() {
 // complete sends the last report of a task whose last files are saved.
 func (r *reporter) complete(ctx context.Context, ended time.Time) {
 	r.update(func() {
-		r.files.IsComplete, r.files.SavedUnixMs, r.files.Detail = true, ended.UnixMilli(), r.files.Note
+		r.files.IsComplete, r.files.Detail = true, r.files.Note
+		if !r.files.IsTorn {
+			r.files.SavedUnixMs = ended.UnixMilli()
+		}
 	})
 	r.send(ctx)
 }

@@ -73,8 +73,10 @@ func (r *Report) addTo(attempt *joulev1.RunAttempt, now time.Time) {
 		WritesLost:   r.Files.GetWritesLost(),
 		Detail:       r.Files.GetDetail(),
 	}
-	if old.GetComplete() {
+	if old.GetComplete() && !r.Files.GetComplete() {
 		attempt.Files.WritesLost = old.WritesLost
+	}
+	if old.GetComplete() {
 		attempt.Files.Detail = old.Detail
 	}
 }

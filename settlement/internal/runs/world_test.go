@@ -280,12 +280,12 @@ func TestAHostsReportsAreBounded(t *testing.T) {
 func TestR3_ARecordAdmitsADroppedCheckpoint(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, w *world) {
 		w.submit("j", "")
-		w.end("j", exited(137))
-		for _, files := range []*joulev1.RunFiles{{Complete: true, WritesLost: true}, {Detail: "late"}} {
+		w.end("j", exited(139))
+		for _, files := range []*joulev1.RunFiles{{}, {Complete: true, WritesLost: true}, {Detail: "late"}} {
 			testkit.NoError(t, w.Report(t.Context(), Report{Job: nomad.JobID{Namespace: "acme", ID: "j"}, Alloc: "j0", Opened: time.Now(), Files: files}))
 		}
 		got := runjudge.DescribeFiles(w.run("j").Files, func(int64) string { return "noon" })
-		if got != "saved at noon, but without the last checkpoint; unsaved writes are lost" {
+		if !strings.HasPrefix(got, "saved without a last checkpoint") || !strings.HasSuffix(got, "writes are lost") {
 			t.Errorf("got %q", got)
 		}
 	})

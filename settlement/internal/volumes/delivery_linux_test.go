@@ -292,6 +292,9 @@ func TestR1_AVolumeIsNotAheadOfADroppedFirstCheckpoint(t *testing.T) {
 		if detail := task.lastReport().Detail; !strings.HasPrefix(detail, "no checkpoint was saved") || !strings.Contains(detail, "work@") {
 			s.t.Errorf("the record says %q", detail)
 		}
+		if at := task.lastReport().SavedUnixMs; at != 0 {
+			s.t.Errorf("the record claims a whole save at %d", at)
+		}
 	})
 }
 
