@@ -21,7 +21,7 @@ def predict(text: str) -> str:
 
 
 if __name__ == "__main__":
-    app = predict.deploy("predict", min=0, max=3)
+    app = predict.deploy("predict", min=0, max=3, warm_up={"text": "good"})
     print(joule.lookup("predict").remote("what a lovely book"))
     print("KEY=$(joule key create web --app predict)")
     print(f"""curl {app.url} -H "Authorization: Bearer $KEY" -d '{{"text": "too slow"}}'""")

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 
-def deploy(pool: Pool, method: str, yields: bool, given: Mapping[str, object]) -> App:
+def deploy(pool: Pool, method: str, yields: bool, warm_up: Request, given: Mapping[str, object]) -> App:
     check_names(given, DeployOptions)
     for name in given.keys() & {"command", "port", "health", "worker"}:
         raise TypeError(f"{name}: a function sets it by itself")
@@ -38,7 +38,7 @@ def deploy(pool: Pool, method: str, yields: bool, given: Mapping[str, object]) -
         raise ValueError("check: an app's results can't be checked")
     if writes_volume(options):
         raise ValueError(f"volume: an app can only read a volume, so add :ro (got {options['volume']!r:.100})")
-    bundle = pool.bundle(options, {}, is_served=not is_scheduled)
+    bundle = pool.bundle(options, warm_up.definitions, is_served=not is_scheduled, warm_up=warm_up.line)
     facts: Json
     if is_scheduled:
         facts = {"is_scheduled": True, "retries": retries_of(options)}

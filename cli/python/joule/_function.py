@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import itertools
 import os
 import shlex
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
@@ -19,7 +20,7 @@ from ._flags import Value, check_names
 from ._options import DeployOptions, MapOptions
 from ._origins import REMOTE_METHODS
 from ._output import warn
-from ._pool import Environment, Pool, request_of
+from ._pool import Environment, Pool, Request, request_of
 from ._protocol import CONCURRENCY_VARIABLE
 from ._spawn import AttachedCall, FunctionCall, spawn, writes_volume
 
@@ -142,12 +143,36 @@ class Function(Generic[P, R]):
         self._check_result_type()
         return spawn(self._pool, request_of(args, kwargs, self._method))
 
-    def deploy(self, app: str | None = None, /, **options: Unpack[DeployOptions]) -> App:
-        """Serve the function as an app, which needs an API key. With schedule=, run it as a cron job instead."""
+    def deploy(
+        self, app: str | None = None, /, *, warm_up: Mapping[str, Any] | None = None, **options: Unpack[DeployOptions]
+    ) -> App:
+        """Serve the function as an app, which needs an API key. With schedule=, run it as a cron job instead.
+
+        `warm_up` has the arguments of a call that each task makes before it serves. If that fails, so does the deploy.
+        """
+        request = Request("", {})
         if options.get("schedule"):
             self._signature.bind()
+            if warm_up is not None:
+                raise TypeError("warm_up: a cron job makes no call before its schedule; try it with .remote()")
+        elif warm_up is None:
+            warn("tasks will try only imports, a constructor and cached functions; warm_up={…} tries a whole call")
+        else:
+            request = self._warm_up_request(warm_up)
         usual = self._local.__name__.strip("_").replace("_", "-").lower()
-        return deploy(self._pool, self._method, self._yields, {"name": app or usual, **options})
+        return deploy(self._pool, self._method, self._yields, request, {"name": app or usual, **options})
+
+    def _warm_up_request(self, arguments: Mapping[str, Any]) -> Request:
+        if not isinstance(arguments, Mapping):
+            raise TypeError(f"warm_up: must be a dict with a call's arguments by name (got {arguments!r:.100})")
+        kwargs = dict(arguments)
+        positional = [name for name, p in self._signature.parameters.items() if p.kind is p.POSITIONAL_ONLY]
+        args = [kwargs.pop(name) for name in itertools.takewhile(lambda name: name in arguments, positional)]
+        try:
+            self._signature.bind(*args, **kwargs)
+        except TypeError as error:
+            raise TypeError(f"warm_up: {error}") from None
+        return request_of(args, kwargs)
 
     def with_options(self, **options: Unpack[CallOptions]) -> Function[P, R]:
         """Return the function with these options in place of the decorator's."""

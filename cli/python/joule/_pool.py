@@ -122,13 +122,16 @@ class Pool:
         self._sessions.add(started)
         return started
 
-    def bundle(self, options: Mapping[str, object], definitions: Mapping[str, Any], is_served: bool = False) -> Bundle:
+    def bundle(
+        self, options: Mapping[str, object], definitions: Mapping[str, Any], is_served: bool = False, warm_up: str = ""
+    ) -> Bundle:
         settings = {
             "pip": self.environment.pip,
             "setup": self.environment.setup,
             "checked": bool(options.get("check")),
             "constructor": self._constructor.line,
             "is_served": is_served,
+            "warm_up": warm_up,
         }
         Variables(options).refuse_secrets(" ".join(map(str, items_of("env", options.get("env")))), "env=")
         if self._constructor.line:  # or the first argument of such a class would load the model again

@@ -100,7 +100,7 @@ class Call:
 class Worker:
     def __init__(self, settings: dict[str, Any], cache: Path, needs_setup: bool):
         self._is_checked = settings["checked"]
-        self._has_threads = int(os.environ[CONCURRENCY_VARIABLE]) > 1
+        self._has_threads = False  # until it serves
         self._loop = asyncio.new_event_loop()
         asyncio.set_event_loop(self._loop)
         self.failure = b""
@@ -110,6 +110,7 @@ class Worker:
             self.failure = describe(error, at_start=True)
 
     def serve(self, supervisor: socket.socket) -> None:
+        self._has_threads = int(os.environ[CONCURRENCY_VARIABLE]) > 1
         if not self._has_threads:
             self._take_calls(supervisor)
         for stream in (sys.__stdout__, sys.__stderr__):  # so that the calls' lines don't mix

@@ -25,12 +25,22 @@ print(server.server_port, flush=True)
 server.serve_forever()
 """
 
+BUNDLE = """
+request = {warm_up} is not None and work._warm_up_request({warm_up})
+work._pool.bundle({{}}, {{}}, True, request.line if request else "").write(pathlib.Path("../in"))
+"""
 
-def task_of(program: str, **facts: object) -> dict[str, Any]:
+
+def task_of(program: str, warm_up: object = None, **facts: object) -> dict[str, Any]:
     """Bundle the function `work`, and return the arguments for a process of its task."""
-    done = run(f"import pathlib\n{program}\nwork._pool.bundle({{}}, {{}}, True).write(pathlib.Path('../in'))")
+    done = run(f"import pathlib\n{program}\n{BUNDLE.format(warm_up=warm_up)}")
     assert done.returncode == 0, done.stderr
-    variables = {"": json.dumps(facts), "_CONCURRENCY": "1", "_PATH": "/secret", "_SECONDS": facts.get("seconds", "60")}
+    variables = {
+        "": json.dumps(facts),
+        "_CONCURRENCY": facts.get("concurrency", "1"),
+        "_PATH": "/secret",
+        "_SECONDS": facts.get("seconds", "60"),
+    }
     env = {f"JOULE_FUNCTION{name}": value for name, value in variables.items()}
     return {"cwd": "in", "env": {**env, "PATH": "/nowhere"}, "text": True}
 
@@ -117,10 +127,17 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         (CACHED + "DIR = '/a'\n@remote\ndef work(): model(f'{DIR}/b')", "'/a/b'"),
         (CACHED + "PATH = None\n@remote\ndef work(): model(PATH)", "NoneType"),
         (CACHED + "@remote\ndef work(): model('/' + str(7))", "'/7'"),
-        (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "during the warm-up"),
+        (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "deploy with warm_up="),
         (CACHED + "import os\n@remote\ndef work(): model(os.environ['UNSET'])", "KeyError: 'UNSET'"),
         (CACHED + "C = {'a': 'b'}\n@remote\ndef work(): model('/{}'.format(C.get('a')))", "'/b'"),
         (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "'/default'"),
+        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "'/default'"),
+        (CACHED + "C, K = {}, 'a'\n@remote\ndef work():\n  print()\n  model(C.get(K, '/b'))", "'/b'"),
+        (CACHED + "import os\nK = 'A'\n@remote\ndef work(): model(os.environ.get(K, '/b'))", "'/b'"),
+        (CACHED + "@remote\ndef work(a):\n  if a: model('/branch')", "'/branch'"),
+        (CACHED + "@remote\ndef work():\n  try: model()\n  except OSError: raise", "'/default'"),
+        (CACHED + "def helper(a): model()\n@remote\ndef work(a): list(map(helper, a))", "'/default'"),
+        ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -133,20 +150,15 @@ def test_a_version_that_cannot_start_opens_no_port(program: str, cause: str) -> 
     assert cause in Path("log").read_text()
 
 
-def test_only_what_every_call_needs_is_loaded_and_sent() -> None:
+def test_the_text_of_an_annotation_sends_no_global() -> None:
     program = """
 from typing import Annotated
 token = "of the laptop"
 @remote
 def work(text: Annotated[str, "one token"] = ""):
-    if text:
-        model("/branch")
-    try:
-        model()
-    except OSError:
-        return 1
+    return 1
 """
-    with serve(CACHED + program) as port:
+    with serve(program) as port:
         assert "of the laptop" not in Path("in/joule_function.py").read_text()
         assert ask(port, "") == (200, "1")
 
@@ -154,26 +166,71 @@ def work(text: Annotated[str, "one token"] = ""):
 @pytest.mark.parametrize(
     "statement",
     [
-        "with contextlib.suppress(OSError): model()",
-        "assert True, model()",
-        "sys.path.append('/vendor'), helper()",
-        "if '/vendor' not in sys.path: sys.path.append('/vendor')\n  helper()",
-        "STATE['dir'] = '/vendor'; sys.path.append(STATE['dir']); helper()",
-        "STATE['file'] = '/dev/null'; model(STATE['file'])",
-        "model(STATE.pop('once'))",
-        "if not STATE: sys.path.append('/stubs')\n  assert '/stubs' not in sys.path",
-        "STATE['file'] = '/dev/null'; model(STATE.get('file'))",
-        "with contextlib.nullcontext(): STATE['file'] = '/dev/null'; model(STATE['file'])",
-        "sys.path.append('/vendor'); helper(); sys.path.pop()",
+        "model(path)",
+        "[model(PATH) for PATH in [path]]",
+        "(lambda PATH: model(PATH))(path)",
+        "global PATH; PATH = path; model(PATH)",
+        "try: import optional\n  except ImportError: pass",
+        "os.mkdir('only once'), model.cache_info()",
     ],
 )
-def test_the_warm_up_does_not_fail_where_a_call_would_not(statement: str) -> None:
+def test_without_a_warm_up_call_nothing_else_runs(statement: str) -> None:
+    with serve(f"{CACHED}import os\nPATH = '/no'\n@remote\ndef work(path):\n  {statement}") as port:
+        assert ask(port, '{"path": "/dev/null"}') == (200, "null")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "with contextlib.suppress(OSError): model()",
+        "if STATE: model()",
+        "sys.path.append('/vendor'), helper()",
+        "STATE['file'] = '/dev/null'; model(STATE['file'])",
+    ],
+)
+def test_a_warm_up_call_replaces_the_loaders(statement: str) -> None:
     Path("vendor").mkdir()
     Path("vendor/vendored.py").touch()
     statement = statement.replace("/vendor", str(Path("vendor").absolute()))
     program = f"import contextlib, sys\ndef helper(): import vendored\n@remote\ndef work():\n  {statement}"
-    with serve(CACHED + "STATE = {'once': '/dev/null'}\n" + program) as port:
+    with serve(CACHED + "STATE = {}\n" + program, warm_up={}) as port:
         assert ask(port, "") == (200, "null")
+
+
+@pytest.mark.parametrize("path", ["/dev/null", "/missing"])
+@pytest.mark.parametrize(
+    "function",
+    [
+        "def work(path, /): return [open(path).read()]",
+        "def work(path): yield open(path).read()",
+        "async def work(path): return [open(path).read()]",
+        "async def work(*, path): yield open(path).read()",
+    ],
+)
+def test_a_task_serves_only_after_its_warm_up_call(function: str, path: str) -> None:
+    with serve(f"@remote\n{function}", warm_up={"path": path}, concurrency="2") as port:
+        if path == "/missing":
+            assert port == 0
+            assert "'/missing'" in Path("log").read_text()
+        else:
+            assert ask(port, '{"path": "/dev/null"}') == (200, '[""]')
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"warm_up": "hello"}, r"warm_up: must be a dict .* \(got 'hello'\)"),
+        ({"warm_up": False}, "warm_up: must be a dict"),
+        ({"warm_up": {"txet": "a"}}, "warm_up: .*'txet'"),
+        ({"warm_up": {}, "schedule": "@daily"}, "warm_up: a cron job"),
+    ],
+)
+def test_a_wrong_warm_up_call_is_refused(options: Any, message: str) -> None:
+    @joule.function(image="python")
+    def work(text: str = "") -> None: ...
+
+    with pytest.raises(TypeError, match=message):
+        work.deploy(**options)
 
 
 @pytest.mark.parametrize("hint", ["'Mode'", "Inner", "Text"])
@@ -181,12 +238,6 @@ def test_an_alias_in_quotes_is_checked(hint: str) -> None:
     aliases = "import typing\nMode = typing.Literal['a']\nInner = typing.Optional['Mode']\nText = 'Mode | None'"
     with serve(f"{aliases}\n@remote\ndef work(mode: {hint}): ...") as port:
         assert ask(port, '{"mode": "b"}')[0] == 400
-
-
-def test_a_loader_that_needs_an_argument_is_named() -> None:
-    with serve(CACHED + "@remote\ndef work(id): model(id)") as port:
-        assert port
-    assert "model(id) isn't tried" in Path("log").read_text()
 
 
 def test_a_task_ends_if_its_process_cannot_start_again() -> None:

@@ -93,8 +93,8 @@ class Model:
         self.word = os.environ["WORD"]
     def repeat(self, times: int):
         print("repeating")
-        yield from [self.word] * times
-Model().repeat.deploy(max=1, require_key=None)
+        yield from [self.word[0] + self.word[1:]] * times
+Model().repeat.deploy(max=1, require_key=None, warm_up={{"times": 1}})
 """
 
 
@@ -117,6 +117,7 @@ def test_a_version_whose_model_fails_never_serves(capsys: pytest.CaptureFixture[
     bad = deploy()
     assert "KeyError: 'WORD'" in bad.stderr
     assert "the previous version keeps running" in bad.stderr
+    assert re.search("(?s)IndexError.*the previous version keeps running", deploy(WORD="").stderr)  # in the warm-up
     assert list(repeat.remote(2)) == ["good", "good"]
     assert capsys.readouterr().out == "repeating\n"
     joule.stop("repeat")
