@@ -14,6 +14,7 @@ from ._calls import Call, in_thread
 from ._classes import loaded_classes
 from ._flags import check_names, describe_login, login_of, only
 from ._options import DeployOptions, StopOptions
+from ._output import warn
 from ._pool import Pool, Request, close_all, request_of
 from ._program import Json
 from ._protocol import command_for
@@ -46,6 +47,8 @@ def deploy(pool: Pool, method: str, yields: bool, warm_up: Request, given: Mappi
     else:
         facts = {"classes": sorted(bundle.classes), "method": method, "yields": yields}
         defaults = {"command": shlex.join(command_for("_endpoint")), "require_key": True, **pool.serving_defaults()}
+        if not warm_up.line:
+            warn("without warm_up=, tasks don't call the function before they serve, so they can miss a broken model")
     settings = only({**defaults, **pool.task_options(bundle, options)}, DeployOptions)
     return run_deploy(pool.environment.image, settings, f"--function={json.dumps(facts)}")
 

@@ -148,16 +148,14 @@ class Function(Generic[P, R]):
     ) -> App:
         """Serve the function as an app, which needs an API key. With schedule=, run it as a cron job instead.
 
-        `warm_up` has the arguments of a call that each task makes before it serves. If that fails, so does the deploy.
+        Each task calls the function with the arguments in `warm_up` before it serves. If that fails, the deploy fails.
         """
         request = Request("", {})
         if options.get("schedule"):
             self._signature.bind()
             if warm_up is not None:
                 raise TypeError("warm_up: a cron job makes no call before its schedule; try it with .remote()")
-        elif warm_up is None:
-            warn("tasks will try only imports, a constructor and cached functions; warm_up={…} tries a whole call")
-        else:
+        elif warm_up is not None:
             request = self._warm_up_request(warm_up)
         usual = self._local.__name__.strip("_").replace("_", "-").lower()
         return deploy(self._pool, self._method, self._yields, request, {"name": app or usual, **options})

@@ -4,39 +4,73 @@ import ast
 import builtins
 import contextlib
 import inspect
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from ._classes import is_own, namespace_of, unwrap
 from ._source import look_up, read_definition
 
+ADVICE = 'deploy with the arguments of a real call, such as warm_up={"text": "hello"}'
+SETTING = re.compile(r"(\w+\.)?(environ\[.*\] = |(environ\.(setdefault|update)|load_dotenv|chdir|set_default_\w+)\()")
+"""A statement that changes what later imports and loaders do."""
 
-def run_loaders(function: Any, instance: object) -> None:
-    """Run the imports of a function and of its helpers, and their calls of cached functions.
 
-    No condition is considered: a deploy that fails for an unused model is better than a broken model that serves.
+class Loaders:
+    """Runs the imports of a function and of its helpers, and their calls of cached functions.
+
+    Calls in branches run too: a deploy that fails for an unused model is better than a broken model that serves.
     """
-    reached = [unwrap(function)]
-    for caller in reached:
-        body = body_of(caller)
-        nodes = [node for statement in body for node in ast.walk(statement)]
-        known = {**outer_names(caller, nodes), "self": instance}
-        for statement in body:
-            if isinstance(statement, ast.Import | ast.ImportFrom):
-                run(statement, known)
+
+    def __init__(self, instance: object):
+        self._instance = instance
+        self._visited: set[object] = set()
+        self._skipped_setting = ""
+
+    def visit(self, function: Any) -> None:
+        function = unwrap(function)
+        if not inspect.isfunction(function) or not is_own(function.__module__) or function in self._visited:
+            return
+        self._visited.add(function)
+        body = body_of(function)
+        nodes = list(in_source_order(body))
+        known = {**outer_names(function, nodes), "self": self._instance}
         calls = {call.func: call for call in calls_among(nodes)}
-        names = [node for node in nodes if isinstance(node, ast.Name | ast.Attribute)]
-        for name in sorted(names, key=lambda node: (node.lineno, node.col_offset)):
-            receiver, _, method = ast.unparse(name).partition(".")
-            value = getattr(type(instance), method, None) if receiver == "self" else look_up(name, known)
-            helper = unwrap(value)
-            if not inspect.isfunction(helper) or not is_own(helper.__module__):
-                continue
-            is_cached = hasattr(value, "cache_info") and not inspect.iscoroutinefunction(helper)
-            if is_cached and name in calls and names_in(calls[name]) <= known.keys():
-                run(calls[name], known)
-            elif helper not in reached:
-                reached.append(helper)
+        for node in nodes:
+            if isinstance(node, ast.Import | ast.ImportFrom) and node in body:
+                self._run(node, known)
+            elif isinstance(node, ast.Assign | ast.Expr) and SETTING.match(ast.unparse(node)):
+                self._skipped_setting = ast.unparse(node)
+            elif isinstance(node, ast.Name | ast.Attribute):
+                self._follow(node, calls.get(node), known)
+
+    def _follow(self, name: ast.expr, call: ast.Call | None, known: dict[str, Any]) -> None:
+        receiver, _, method = ast.unparse(name).partition(".")
+        value = getattr(type(self._instance), method, None) if receiver == "self" else look_up(name, known)
+        if call and is_cached(value) and names_in(call) <= known.keys():
+            self._run(call, known)
+        else:
+            self.visit(value)
+
+    def _run(self, node: ast.AST, known: dict[str, Any]) -> None:
+        source = ast.unparse(node)
+        if self._skipped_setting:
+            raise RuntimeError(f"`{source}` can't be tried alone, since it follows `{self._skipped_setting}`: {ADVICE}")
+        try:
+            exec(source, known)
+        except Exception as error:
+            raise RuntimeError(f"`{source}` failed. If it is optional, or needs other statements, {ADVICE}") from error
+
+
+def is_cached(value: Any) -> bool:
+    cache = inspect.unwrap(value, stop=lambda wrapper: hasattr(wrapper, "cache_info"))
+    return hasattr(type(cache), "cache_info") and not inspect.iscoroutinefunction(unwrap(value))
+
+
+def in_source_order(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
+    for node in nodes:
+        yield node
+        yield from in_source_order(ast.iter_child_nodes(node))
 
 
 def body_of(function: Any) -> list[ast.stmt]:
@@ -58,18 +92,11 @@ def calls_among(nodes: list[ast.AST]) -> Iterator[ast.Call]:
         match node:
             case ast.Call(ast.Attribute(attr="to_thread"), [called, *arguments]):
                 yield ast.Call(called, arguments, node.keywords)
+            case ast.Call(ast.Attribute(attr="run_in_executor"), [_, called, *arguments]):
+                yield ast.Call(called, arguments, [])
             case ast.Call():
                 yield node
 
 
 def names_in(call: ast.Call) -> set[str]:
     return {node.id for node in ast.walk(call) if isinstance(node, ast.Name)}
-
-
-def run(node: ast.AST, known: dict[str, Any]) -> None:
-    source = ast.unparse(node)
-    try:
-        exec(source, known)
-    except Exception as error:
-        advice = "If it is optional, or needs the statements before it, deploy with warm_up={a call's arguments}"
-        raise RuntimeError(f"`{source}` failed when the task tried it alone. {advice}") from error

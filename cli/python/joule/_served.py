@@ -5,14 +5,15 @@ import json
 import os
 import socket
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from . import _plain, _worker
 from ._classes import loaded_classes
-from ._loaders import run_loaders
-from ._protocol import FACTS_VARIABLE, PLAIN, RESULT, line_of
-from ._values import decode, load
+from ._loaders import Loaders
+from ._protocol import CONCURRENCY_VARIABLE, FACTS_VARIABLE, PLAIN, RESULT, line_of
+from ._values import decode, encode, load
 from ._worker import Call, Worker
 
 
@@ -27,7 +28,7 @@ class ServedWorker(Worker):
                 if settings["warm_up"]:
                     self._warm_up(*load(settings["warm_up"]))
                 else:
-                    run_loaders(function, self._target)
+                    Loaders(self._target).visit(getattr(function, "__func__", function))
                 self._parameters = _plain.Parameters(function)
         except BaseException as error:
             self.failure = _worker.describe(error)
@@ -40,8 +41,12 @@ class ServedWorker(Worker):
         connection, caller = socket.socketpair()  # with a caller that never hangs up
         with connection, caller:
             call = Call(connection, is_checked=False)
-            call.encode = lambda _: None  # nobody gets the result
-            self._run(call, args, kwargs, self._method)
+            call.encode = encode_for_some_caller
+            if int(os.environ[CONCURRENCY_VARIABLE]) == 1:
+                self._run(call, args, kwargs, self._method)
+                return
+            with ThreadPoolExecutor() as threads:  # later calls don't run in the main thread either
+                threads.submit(self._run, call, args, kwargs, self._method).result()
 
     def _last_line(self, call: Call, request: bytes) -> bytes:
         if not request.startswith(PLAIN):
@@ -62,6 +67,14 @@ class ServedWorker(Worker):
         if name not in self._classes:
             raise TypeError(f"{name:.80} is no dataclass, enum, named tuple or model that the deployed function names")
         return self._classes[name]
+
+
+def encode_for_some_caller(result: Any) -> Any:
+    """Fail for a result that neither an HTTP client nor the library could get."""
+    try:
+        return _plain.json_of(result)
+    except Exception:
+        return encode(result, False)
 
 
 main = functools.partial(_worker.main, kind=ServedWorker)

@@ -94,6 +94,7 @@ def work(day: "date", then="answer"):
 
 
 CACHED = "import functools\n@functools.lru_cache(1)\ndef model(path='/default'): open(path)\n"
+TIMED = "def timed(inner): return functools.wraps(inner)(lambda: inner())\n"
 SLEEPER = """
 import os, time
 @remote
@@ -127,7 +128,7 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         (CACHED + "DIR = '/a'\n@remote\ndef work(): model(f'{DIR}/b')", "'/a/b'"),
         (CACHED + "PATH = None\n@remote\ndef work(): model(PATH)", "NoneType"),
         (CACHED + "@remote\ndef work(): model('/' + str(7))", "'/7'"),
-        (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "deploy with warm_up="),
+        (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "such as warm_up="),
         (CACHED + "import os\n@remote\ndef work(): model(os.environ['UNSET'])", "KeyError: 'UNSET'"),
         (CACHED + "C = {'a': 'b'}\n@remote\ndef work(): model('/{}'.format(C.get('a')))", "'/b'"),
         (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "'/default'"),
@@ -138,6 +139,12 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         (CACHED + "@remote\ndef work():\n  try: model()\n  except OSError: raise", "'/default'"),
         (CACHED + "def helper(a): model()\n@remote\ndef work(a): list(map(helper, a))", "'/default'"),
         ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
+        (CACHED + "@remote\ndef work(loop): loop.run_in_executor(None, model, '/b')", "'/b'"),
+        (CACHED + TIMED + "@timed\n@functools.cache\ndef load(): open('/b')\n@remote\ndef work(): load()", "'/b'"),
+        ("@remote\ndef work():\n  import os\n  os.environ['HF_HOME'] = '/a'\n  import json", "`import json` can't"),
+        (CACHED + "import os\ndef move(): os.chdir('/')\n@remote\ndef work(): move(), model()", "follows `os.chdir"),
+        (CACHED + "@remote\ndef work(torch): torch.set_default_device('cuda'); model()", "follows `torch.set"),
+        (CACHED + "import os\n@remote\ndef work(): os.environ.setdefault('A', ''); model()", "follows `os.env"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -172,10 +179,12 @@ def work(text: Annotated[str, "one token"] = ""):
         "global PATH; PATH = path; model(PATH)",
         "try: import optional\n  except ImportError: pass",
         "os.mkdir('only once'), model.cache_info()",
+        "helper()\ndef helper(): os.mkdir('only once'); return False and helper()",
+        "os.environ['A'] = 'b'",
     ],
 )
 def test_without_a_warm_up_call_nothing_else_runs(statement: str) -> None:
-    with serve(f"{CACHED}import os\nPATH = '/no'\n@remote\ndef work(path):\n  {statement}") as port:
+    with serve(f"{CACHED}import os\nPATH = '/no'\n@remote\ndef work(path, default=PATH):\n  {statement}") as port:
         assert ask(port, '{"path": "/dev/null"}') == (200, "null")
 
 
@@ -203,17 +212,47 @@ def test_a_warm_up_call_replaces_the_loaders(statement: str) -> None:
     [
         "def work(path, /): return [open(path).read()]",
         "def work(path): yield open(path).read()",
-        "async def work(path): return [open(path).read()]",
+        "async def work(path): return await asyncio.sleep(0.01, [open(path).read()])",
         "async def work(*, path): yield open(path).read()",
     ],
 )
 def test_a_task_serves_only_after_its_warm_up_call(function: str, path: str) -> None:
-    with serve(f"@remote\n{function}", warm_up={"path": path}, concurrency="2") as port:
+    with serve(f"import asyncio\n@remote\n{function}", warm_up={"path": path}, concurrency="2") as port:
         if path == "/missing":
             assert port == 0
             assert "'/missing'" in Path("log").read_text()
         else:
             assert ask(port, '{"path": "/dev/null"}') == (200, '[""]')
+
+
+@pytest.mark.parametrize(
+    ("statement", "concurrency", "serves"),
+    [
+        ("return object()", "1", False),
+        ("return {1: 2}.keys()", "1", True),  # only as JSON
+        ("return 1j", "1", True),  # only for the library
+        ("signal.signal(signal.SIGALRM, print)", "1", True),
+        ("signal.signal(signal.SIGALRM, print)", "2", False),
+    ],
+)
+def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrency: str, serves: bool) -> None:
+    with serve(f"import signal\n@remote\ndef work(): {statement}", warm_up={}, concurrency=concurrency) as port:
+        assert bool(port) == serves
+
+
+def test_a_cached_method_is_tried() -> None:
+    program = """
+import functools
+@joule.cls(**ON)
+class Model:
+    @functools.cache
+    def load(self): open("/missing")
+    def predict(self): self.load()
+work = Model().predict
+"""
+    with serve(program, method="predict") as port:
+        assert port == 0
+    assert "`self.load()` failed" in Path("log").read_text()
 
 
 @pytest.mark.parametrize(

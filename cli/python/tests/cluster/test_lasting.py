@@ -47,7 +47,7 @@ def test_a_spawned_call_fails_resumes_and_keeps_its_files(capsys: pytest.Capture
     with pytest.raises(joule.ConflictError, match="a later run"):
         first.retry()
     work.deploy(volume="broken:/m:ro", dry_run=True)
-    assert f"its run {first.name} didn't succeed" in capsys.readouterr().err
+    assert re.search(f"(?s)without warm_up=.*its run {first.name} didn't succeed", capsys.readouterr().err)
 
 
 def test_a_spawned_call_has_a_budget_and_is_cancelled() -> None:
