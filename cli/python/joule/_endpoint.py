@@ -108,7 +108,15 @@ class Endpoint(Handler):
 
 
 class AppSupervisor(Supervisor):
-    worker_module = "_served"
+    def start_child(self, cache: str, needs_setup: bool) -> Child:
+        child = Child("_served", self.output, cache, needs_setup)
+        if child.has_started:
+            return child
+        child.process.kill()  # in case it has only closed its files
+        if child.process.wait() != protocol.EXIT_TRIED:
+            return child
+        os.environ[protocol.TRIED_VARIABLE] = "1"
+        return Child("_served", self.output, cache, needs_setup=False)
 
     def server_bind(self) -> None:
         """An open port makes the task ready, so a version that has failed to start must not open it."""

@@ -154,7 +154,7 @@ class Function(Generic[P, R]):
         if options.get("schedule"):
             self._signature.bind()
             if warm_up is not None:
-                raise TypeError("warm_up: a cron job makes no call before its schedule; try it with .remote()")
+                raise TypeError("warm_up: can't be used with schedule=; try the function with .remote()")
         elif warm_up is not None:
             request = self._warm_up_request(warm_up)
         usual = self._local.__name__.strip("_").replace("_", "-").lower()

@@ -134,6 +134,7 @@ class Pool:
             "warm_up": warm_up,
         }
         Variables(options).refuse_secrets(" ".join(map(str, items_of("env", options.get("env")))), "env=")
+        Variables(options).refuse_secrets(warm_up + self._constructor.line, "an argument")
         if self._constructor.line:  # or the first argument of such a class would load the model again
             expected = {key: kind for key, kind in result_classes([self._target]).items() if is_record(kind)}
             definitions = {**expected, **definitions}

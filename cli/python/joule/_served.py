@@ -1,6 +1,7 @@
 """The worker of a deployed function. Its callers may be strangers, and it must be warm before it gets calls."""
 
 import functools
+import inspect
 import json
 import os
 import socket
@@ -10,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from . import _plain, _worker
-from ._classes import loaded_classes
+from ._classes import loaded_classes, unwrap
 from ._loaders import Loaders
-from ._protocol import CONCURRENCY_VARIABLE, FACTS_VARIABLE, PLAIN, RESULT, line_of
+from ._protocol import CONCURRENCY_VARIABLE, EXIT_TRIED, FACTS_VARIABLE, PLAIN, RESULT, TRIED_VARIABLE, line_of
 from ._values import decode, encode, load
 from ._worker import Call, Worker
 
@@ -26,9 +27,9 @@ class ServedWorker(Worker):
             if not self.failure:
                 function = getattr(self._target, self._method) if self._method else self._target
                 if settings["warm_up"]:
-                    self._warm_up(*load(settings["warm_up"]))
-                else:
-                    Loaders(self._target).visit(getattr(function, "__func__", function))
+                    self._warm_up(function, *load(settings["warm_up"]))
+                elif TRIED_VARIABLE not in os.environ:
+                    self._try_loaders(function)
                 self._parameters = _plain.Parameters(function)
         except BaseException as error:
             self.failure = _worker.describe(error)
@@ -37,12 +38,20 @@ class ServedWorker(Worker):
             os._exit(1)  # its threads must not keep it alive
         self._classes = {key.partition(":")[2]: kind for key, kind in loaded_classes(facts["classes"]).items()}
 
-    def _warm_up(self, args: list[Any], kwargs: dict[str, Any]) -> None:
+    def _try_loaders(self, function: Any) -> None:
+        loaders = Loaders(self._target)
+        loaders.visit(function)
+        if loaders.is_out_of_order:  # this process might give other results than the function would
+            print("joule: the first call will load the model again; warm_up= avoids that", file=sys.stderr, flush=True)
+            os._exit(EXIT_TRIED)
+
+    def _warm_up(self, function: Any, args: list[Any], kwargs: dict[str, Any]) -> None:
         connection, caller = socket.socketpair()  # with a caller that never hangs up
         with connection, caller:
             call = Call(connection, is_checked=False)
             call.encode = encode_for_some_caller
-            if int(os.environ[CONCURRENCY_VARIABLE]) == 1:
+            is_async = inspect.iscoroutinefunction(unwrap(function)) or inspect.isasyncgenfunction(unwrap(function))
+            if is_async or int(os.environ[CONCURRENCY_VARIABLE]) == 1:
                 self._run(call, args, kwargs, self._method)
                 return
             with ThreadPoolExecutor() as threads:  # later calls don't run in the main thread either

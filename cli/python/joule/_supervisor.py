@@ -169,21 +169,23 @@ class Child:
 
 class Supervisor(ThreadingHTTPServer):
     request_queue_size = 1024
-    worker_module = "_worker"
 
     def __init__(self, address: tuple[str, int], cache: str):
         os.environ.setdefault("PYTHONUNBUFFERED", "1")
         self.output = Output(json.loads(Path(protocol.SETTINGS_FILE).read_bytes())["checked"])
         self.room = threading.Semaphore(int(os.environ[protocol.CONCURRENCY_VARIABLE]))
-        self.child = Child(self.worker_module, self.output, cache, needs_setup=True)
+        self.child = self.start_child(cache, needs_setup=True)
         self.output.end_start(self.child.has_started)
         threading.Thread(target=self._replace_children, args=[cache], daemon=True).start()
         super().__init__(address, Handler)
 
+    def start_child(self, cache: str, needs_setup: bool) -> Child:
+        return Child("_worker", self.output, cache, needs_setup)
+
     def _replace_children(self, cache: str) -> None:
         while self.child.has_started:
             self.child.reaper.join()
-            self.child = Child(self.worker_module, self.output, cache, needs_setup=False)
+            self.child = self.start_child(cache, needs_setup=False)
             if not self.child.has_started:
                 os._exit(1)  # it has worked before, so a new task may work again
 

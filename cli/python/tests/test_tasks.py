@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import re
 import subprocess
 import sys
 import time
@@ -141,10 +142,6 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
         (CACHED + "@remote\ndef work(loop): loop.run_in_executor(None, model, '/b')", "'/b'"),
         (CACHED + TIMED + "@timed\n@functools.cache\ndef load(): open('/b')\n@remote\ndef work(): load()", "'/b'"),
-        ("@remote\ndef work():\n  import os\n  os.environ['HF_HOME'] = '/a'\n  import json", "`import json` can't"),
-        (CACHED + "import os\ndef move(): os.chdir('/')\n@remote\ndef work(): move(), model()", "follows `os.chdir"),
-        (CACHED + "@remote\ndef work(torch): torch.set_default_device('cuda'); model()", "follows `torch.set"),
-        (CACHED + "import os\n@remote\ndef work(): os.environ.setdefault('A', ''); model()", "follows `os.env"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -229,7 +226,7 @@ def test_a_task_serves_only_after_its_warm_up_call(function: str, path: str) -> 
     ("statement", "concurrency", "serves"),
     [
         ("return object()", "1", False),
-        ("return {1: 2}.keys()", "1", True),  # only as JSON
+        ("import array; return array.array('b')", "1", True),  # only as JSON
         ("return 1j", "1", True),  # only for the library
         ("signal.signal(signal.SIGALRM, print)", "1", True),
         ("signal.signal(signal.SIGALRM, print)", "2", False),
@@ -240,13 +237,65 @@ def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrenc
         assert bool(port) == serves
 
 
+@pytest.mark.parametrize(
+    ("statements", "result"),
+    [
+        ("return load()", ["base", True]),
+        ("import json; copy = CONFIG; return same(load())", ["base", True]),
+        ("CONFIG['name'] = 'tuned'; return load()", ["tuned", False]),
+        ("global CONFIG; CONFIG = {'name': 'tuned'}; return load()", ["tuned", False]),
+        ("copy = CONFIG; copy |= {'name': 'tuned'}; return load()", ["tuned", False]),
+        ("tune(); return load()", ["tuned", False]),
+        ("return decorated()", ["tuned", False]),
+        ("return load(CONFIG.pop('once'))", ["base", False]),
+        ("import os; os.environ['NAME'] = 'tuned'; import reader; return reader.NAME", "tuned"),
+        ("import reader; return False and reader.proxy()", False),
+    ],
+)
+def test_trying_a_loader_never_changes_a_result(statements: str, result: object) -> None:
+    program = f"""
+import functools, os
+CONFIG = {{"name": "base", "once": 1}}
+@functools.cache
+def load(_=0): return CONFIG["name"], not os.path.exists("serving")
+def tune(): CONFIG.update(name="tuned")
+def same(value): return list(value)
+def tuning(inner): return functools.wraps(inner)(lambda: tune() or inner())
+@tuning
+def decorated(): return load()
+@remote
+def work(): {statements}
+"""
+    Path("user").mkdir()
+    reader = "import os, xmlrpc.client\nNAME = os.getenv('NAME')\nproxy = xmlrpc.client.ServerProxy('http://unused')"
+    Path("user/reader.py").write_text(reader)
+    with serve(program) as port:
+        Path("in/serving").touch()
+        assert json.loads(ask(port, "")[1]) == result
+
+
+def test_a_coroutine_warms_up_in_the_thread_of_its_calls() -> None:
+    program = "import signal\n@remote\nasync def work(): signal.signal(signal.SIGALRM, print)"
+    with serve(program, warm_up={}, concurrency="2") as port:
+        assert ask(port, "") == (200, "null")
+
+
+@pytest.mark.parametrize("secret", ["first line\nsecond line", '{"key": "0123456789"}', "pässword-123456"])
+@pytest.mark.parametrize("call", ["Model('').work.deploy(warm_up={'key': key})", "Model(key).work.remote('')"])
+def test_a_secret_is_no_argument_of_a_warm_up_or_a_constructor(secret: str, call: str) -> None:
+    model = "@joule.cls(**ON, secret='KEY')\nclass Model:\n  def __init__(self, key): ...\n  def work(self, key): ..."
+    done = run(f"import os\n{model}\nkey = os.environ['KEY']\n{call}", KEY=secret)
+    assert re.search("an argument.*KEY", done.stderr), done.stderr
+
+
 def test_a_cached_method_is_tried() -> None:
     program = """
 import functools
 @joule.cls(**ON)
 class Model:
+    @classmethod
     @functools.cache
-    def load(self): open("/missing")
+    def load(cls): open("/missing")
     def predict(self): self.load()
 work = Model().predict
 """
@@ -261,7 +310,7 @@ work = Model().predict
         ({"warm_up": "hello"}, r"warm_up: must be a dict .* \(got 'hello'\)"),
         ({"warm_up": False}, "warm_up: must be a dict"),
         ({"warm_up": {"txet": "a"}}, "warm_up: .*'txet'"),
-        ({"warm_up": {}, "schedule": "@daily"}, "warm_up: a cron job"),
+        ({"warm_up": {}, "schedule": "@daily"}, "warm_up: .*schedule="),
     ],
 )
 def test_a_wrong_warm_up_call_is_refused(options: Any, message: str) -> None:
