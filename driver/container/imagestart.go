@@ -206,13 +206,15 @@ func (s *imageStart) prepare(ctx context.Context, im *image.Image, t *oci.Task, 
 	if err := s.r.mountResolvConf(ctx, s.id, s.req, t); err != nil {
 		return err
 	}
-	if err := s.r.makeRoot(ctx, s.store, im, s.models, s.id, s.req, t, mapIDs); err != nil || !mapIDs {
+	if err := s.r.makeRoot(ctx, s.store, im, s.models, s.id, s.req, t, mapIDs); err != nil {
 		return err
 	}
-	if t.NetworkPath != "" {
-		// The task doesn't own the namespace, so its capabilities don't apply there. Let it bind
-		// every port, as Docker does.
+	if t.NetworkPath != "" && s.req.Sysctls["net.ipv4.ip_unprivileged_port_start"] == "" {
+		// Let every user bind every port, as Docker does. With a user namespace, even the task's root couldn't otherwise.
 		return openLowPorts(t.NetworkPath)
+	}
+	if !mapIDs {
+		return nil
 	}
 	return checkSomaxconn(ctx, t)
 }

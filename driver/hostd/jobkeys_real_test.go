@@ -170,3 +170,23 @@ func TestRealForcePullAndLogin(t *testing.T) {
 		t.Errorf("force_pull: got %+v, %v", st, err)
 	}
 }
+
+// Before Linux 5.19, tasks have no user namespace.
+func TestRealLowPortsAreOpenOnEveryKernel(t *testing.T) {
+	const file = "/proc/sys/net/ipv4/ip_unprivileged_port_start"
+	nettest.NeedFirewall(t)
+	for _, ids := range []string{"required", "off"} {
+		r := newImageRig(t, "isolation {\n  allow_networks = [\"*\"]\n  user_namespace = \""+ids+"\"\n}\n")
+		ref := r.push("app:1", v1.Config{Entrypoint: []string{"/bin/escape"}}, nil)
+		for n, lowest := range []string{"0", "443"} {
+			group, _ := nettest.Namespace(t)
+			task := r.imageTask(n+1, ref, "look", file)
+			task.NetworkPath = strings.Replace(group, "self", strconv.Itoa(os.Getpid()), 1)
+			if lowest != "0" {
+				task.Sysctls = map[string]string{"net.ipv4.ip_unprivileged_port_start": lowest}
+			}
+			_, out := r.run(task)
+			want(t, out, file+": "+lowest+" <nil>")
+		}
+	}
+}
