@@ -14,13 +14,9 @@ const joinedNomadDir = "/etc/joule/nomad"
 // askServers has a settlement server say whether Nomad places tasks here, for a supplier without a
 // token of Nomad's. It returns false if none can.
 func (e *examination) askServers(ctx context.Context) bool {
-	key, err := hostd.ReadKey(e.sys.path(e.cfg.DataDir))
-	if !e.have || err != nil {
+	cluster := e.cluster()
+	if cluster == nil {
 		return false
-	}
-	cluster := &hostcall.Caller{Host: e.cfg.Host, Key: key, Servers: e.cfg.Servers}
-	if e.cfg.CAFile != "" {
-		cluster.CAFile = e.sys.path(e.cfg.CAFile)
 	}
 	state, err := cluster.State(ctx)
 	switch c := state.GetHost().GetCondition(); {
@@ -37,9 +33,22 @@ func (e *examination) askServers(ctx context.Context) bool {
 	return true
 }
 
+// cluster returns nil without the host's configuration or key.
+func (e *examination) cluster() *hostcall.Caller {
+	key, err := hostd.ReadKey(e.sys.path(e.cfg.DataDir))
+	if !e.have || err != nil {
+		return nil
+	}
+	cluster := &hostcall.Caller{Host: e.cfg.Host, Key: key, Servers: e.cfg.Servers}
+	if e.cfg.CAFile != "" {
+		cluster.CAFile = e.sys.path(e.cfg.CAFile)
+	}
+	return cluster
+}
+
 // checkTestTask reports a test task that hasn't passed. There may be none, since the operator has to pay for it.
 func (e *examination) checkTestTask(ctx context.Context, cluster *hostcall.Caller) {
-	const check, advice = "test task", "joule join tries it again, and names the cause"
+	const check, advice = "test task", "joule join  # tests the host, and explains a failure"
 	task, err := hostcall.Call(ctx, cluster, hostcall.API.GetTestTask, cluster.Request("GetTestTask"))
 	switch {
 	case err != nil:
@@ -47,6 +56,6 @@ func (e *examination) checkTestTask(ctx context.Context, cluster *hostcall.Calle
 	case task.State == "failed", task.State == "pending":
 		e.fail(check, advice, "it hasn't passed: %s", task.Detail)
 	case task.State == "none" && e.sys.exists(joinedNomadDir):
-		e.warn(check, advice, "none has passed on this host")
+		e.warn(check, advice, "no passed test is on record; the servers forget one after some weeks")
 	}
 }

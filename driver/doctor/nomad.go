@@ -83,6 +83,9 @@ func checkNomad(ctx context.Context, e *examination) {
 	e.checkOtherDrivers(n)
 	e.checkOfferedGPUs(n)
 	e.checkReserved(n)
+	if cluster := e.cluster(); cluster != nil && e.sys.exists(joinedNomadDir) {
+		e.checkTestTask(ctx, cluster)
+	}
 }
 
 func (e *examination) getNomad(ctx context.Context, path string, into any) (status int, err error) {

@@ -20,6 +20,9 @@ const withGPU = "on a GPU"
 
 const testBudget = 100_000_000 // nUSD, as in the job
 
+// passedTestMs is a little less than the time for which the test task computes, once its checks have passed.
+const passedTestMs = 2900
+
 // StartTestTask implements JoinServiceHandler.
 func (s *Server) StartTestTask(ctx context.Context, r *joulev1.HostRequest) (*joulev1.TestTask, error) {
 	host, err := s.hostInService(ctx, "StartTestTask", r)
@@ -74,7 +77,15 @@ func (s *Server) testTask(ctx context.Context, host string) (_ *joulev1.TestTask
 	task := &joulev1.TestTask{}
 	task.State, task.Detail, err = s.cfg.NewHosts.TestTaskState(ctx, namespace, host)
 	task.Detail = explainMemoryCap(startcode.Text(task.Detail), &record)
+	task, err = testTaskOr(withLease(task, &lease), err)
+	return task, namespace, err
+}
+
+// withLease corrects Nomad's state of a test task by its last lease. A lease closes as finished with any exit code.
+func withLease(task *joulev1.TestTask, lease *ledger.Lease) *joulev1.TestTask {
 	switch {
+	case lease.Reason == ledger.CloseFinished && task.State == "none" && lease.Billed.WallMs < passedTestMs:
+		task.State, task.Detail = "failed", "it ended early"
 	case lease.Reason == ledger.CloseFinished && (task.State == "complete" || task.State == "none"):
 		task = &joulev1.TestTask{State: "paid", WallMs: lease.Billed.WallMs, ChargedNusd: int64(lease.ChargedNUSD)}
 		if lease.Resources.GPUs > 0 {
@@ -85,8 +96,7 @@ func (s *Server) testTask(ctx context.Context, host string) (_ *joulev1.TestTask
 	case task.State == "complete":
 		task.State, task.Detail = "failed", "it has run, but its lease didn't close as finished: see journalctl -u joule-hostd"
 	}
-	task, err = testTaskOr(task, err)
-	return task, namespace, err
+	return task
 }
 
 // explainMemoryCap explains a lack of memory: Nomad sees only what the host's challenges have proved (rule H1).
