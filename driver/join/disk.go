@@ -64,11 +64,18 @@ func checkDataDir(ctx context.Context, dir string) (string, error) {
 	if !plainPath.MatchString(dir) {
 		return "", fmt.Errorf("its path may have only letters, digits and / . _ - (got %q)", dir)
 	}
-	mount, err := run(ctx, "findmnt", "--noheadings", "--raw", "--output", "TARGET,OPTIONS", "--target", dir)
+	mount, err := run(ctx, "findmnt", "--noheadings", "--raw", "--output", "TARGET,FSTYPE,OPTIONS", "--target", dir)
 	if err != nil {
 		return "", err
 	}
-	mountPoint, options, _ := strings.Cut(mount, " ")
+	topmost := mount[strings.LastIndex(mount, "\n")+1:] // an automounted disk lies on another mount
+	var mountPoint, fileSystem, options string
+	if _, err := fmt.Sscan(topmost, &mountPoint, &fileSystem, &options); err != nil {
+		return "", fmt.Errorf("findmnt printed %q: %w", mount, err)
+	}
+	if slices.Contains([]string{"tmpfs", "devtmpfs", "ramfs"}, fileSystem) {
+		return "", fmt.Errorf("%s is in memory (%s), so a restart would lose it: choose a disk", mountPoint, fileSystem)
+	}
 	if mountPoint == "/" {
 		return "", errors.New("it is on the system disk: mount the other disk first")
 	}

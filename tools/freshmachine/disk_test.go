@@ -16,7 +16,9 @@ func TestSecondDisk(t *testing.T) {
 	refuses("' '", "must be a directory")
 	host.run(mount+"mount -o remount,bind,noexec /mnt/big", "")
 	refuses("/mnt/big", "noexec")
-	host.run("mount -o remount,bind,exec /mnt/big", "")
+	host.run("mount -o remount,bind,exec /mnt/big; mount -t ramfs none /mnt/big", "")
+	refuses("/mnt/big", "in memory")
+	host.run("umount /mnt/big", "")
 	for name, why := range map[string]string{"absent": "mount the disk", "a,b": "only letters", "own": "chown", "open": "chmod",
 		"used": "exists already", "file": "not a directory"} {
 		refuses("/mnt/big/"+name, why)
