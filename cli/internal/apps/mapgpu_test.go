@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/mapper"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -69,6 +70,34 @@ func TestDefaultCUDAIsOnlyForAnImageThatNamesNone(t *testing.T) {
 		testkit.Must(pinProgram(in, s, "/", ""))
 		if s.Requires.ImageCUDA != want {
 			t.Errorf("%s: got CUDA %q, want %s", image, s.Requires.ImageCUDA, want)
+		}
+	}
+}
+
+func TestAFailedLookUpOfAModelIsReported(t *testing.T) {
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	digest := "sha256:" + strings.Repeat("a", 64)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodHead && r.URL.Path != "/v2/" {
+			w.WriteHeader(http.StatusForbidden)
+		} else if r.Method == http.MethodHead {
+			w.Header().Set("Docker-Content-Digest", digest)
+			w.Header().Set("Content-Type", "application/vnd.oci.image.manifest.v1+json")
+			w.Header().Set("Content-Length", "1")
+		}
+	}))
+	defer server.Close()
+	artifact := "oci://" + server.Listener.Addr().String() + "/model"
+	for _, source := range []string{artifact + ":1", artifact + "@" + digest, "hf://org/name@" + strings.Repeat("a", 40)} {
+		flags := flag.NewFlagSet("map", flag.ContinueOnError)
+		flags.String("model", "", "")
+		testkit.NoError(t, flags.Set("model", source))
+		var said strings.Builder
+		in := &frame.Invocation{Deps: frame.Deps{Err: &said}, CLI: cli.NewContext(nil, flags, nil), Timeout: time.Minute}
+		s := &app.Spec{}
+		s.Models = []hostapi.Model{{Source: source, Endpoint: server.URL}}
+		if err := pinModels(in, s); err != nil || !strings.Contains(said.String(), "size is unknown") {
+			t.Errorf("%s: got %q, %v", source, &said, err)
 		}
 	}
 }

@@ -167,6 +167,9 @@ func pinModels(in *frame.Invocation, s *app.Spec) error {
 		if err != nil {
 			return err
 		}
+		if bytes == 0 {
+			in.Hint("the model's size is unknown, so a host may lack the room for it")
+		}
 		s.Resize(func() { s.ModelBytes += bytes })
 	}
 	return nil

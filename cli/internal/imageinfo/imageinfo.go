@@ -44,7 +44,9 @@ func Read(ctx context.Context, image string) (Info, error) {
 	head, err := registry.Head(ctx, ref)
 	refusal, _ := errors.AsType[*transport.Error](err)
 	isMissing := refusal != nil && refusal.StatusCode == http.StatusNotFound
-	if digest, notPinned := v1.NewHash(ref.Identifier()); err != nil && notPinned == nil && !isMissing {
+	digest, hashErr := v1.NewHash(ref.Identifier())
+	isPinned := hashErr == nil
+	if err != nil && isPinned && !isMissing {
 		head, err = &v1.Descriptor{Digest: digest}, nil // the cache may know it
 	}
 	if err != nil { // some registries don't answer HEAD, and only a GET's refusal has a reason
