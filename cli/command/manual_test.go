@@ -64,6 +64,10 @@ func synopsis(name string, c *cli.Command) string {
 			optional = append(optional, "["+flag+"]")
 		}
 	}
+	const optionalMax = 3
+	if len(optional) > optionalMax { // the table of flags has them
+		optional = []string{"[flags]"}
+	}
 	return "`" + strings.Join(append(words, optional...), " ") + "`"
 }
 

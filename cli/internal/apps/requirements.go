@@ -15,7 +15,7 @@ import (
 func requirementFlags() []cli.Flag {
 	return []cli.Flag{
 		frame.TextFlag("cuda", "least CUDA `VERSION` that the host's driver must support, such as 12.8, or any (default: the image's major version)"),
-		frame.TextFlag("compute", "least compute capability of each GPU, as a `VERSION` such as 8.0"),
+		frame.TextFlag("compute", "least compute capability of each GPU, as a `VERSION` such as 8.0 (default: what the CUDA version usually needs)"),
 		frame.TextFlag("disk", "disk space that a task needs, in `MIB` or such as 80GiB (default: what the host allows, usually 50GiB)"),
 	}
 }
