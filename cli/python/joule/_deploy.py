@@ -14,7 +14,7 @@ from ._calls import Call, in_thread
 from ._classes import loaded_classes
 from ._flags import check_names, describe_login, login_of, only
 from ._options import DeployOptions, StopOptions
-from ._output import warn
+from ._output import show, warn
 from ._pool import Pool, Request, close_all, request_of
 from ._program import Json
 from ._protocol import command_for
@@ -50,7 +50,10 @@ def deploy(pool: Pool, method: str, yields: bool, warm_up: Request, given: Mappi
         if not warm_up.line:
             warn("without warm_up=, tasks don't call the function before they serve, so they can miss a broken model")
     settings = only({**defaults, **pool.task_options(bundle, options)}, DeployOptions)
-    return run_deploy(pool.environment.image, settings, f"--function={json.dumps(facts)}")
+    app = run_deploy(pool.environment.image, settings, f"--function={json.dumps(facts)}")
+    if app.url and not options.get("dry_run"):
+        show(f"{app.name} takes calls at {app.url}\n")
+    return app
 
 
 class DeployedFunction:

@@ -12,6 +12,7 @@ from ._protocol import FAILURE, LINE_BYTES, PLAIN, RESULT
 from ._supervisor import OUTPUT_SECONDS, Child, Handler, Supervisor, ends_by_itself, read_line, readable, send_request
 
 USAGE = "POST a JSON object with the function's arguments to /"
+TOO_LATE = "no result within the time limit of {:g} s"
 
 
 class HTTPError(Exception):
@@ -24,6 +25,16 @@ class Endpoint(Handler):
             super().do_POST()
         else:
             self._answer_plain()
+
+    def time_limit(self) -> float:
+        return float(os.environ[protocol.SECONDS_VARIABLE])
+
+    def _run(self, child: Child, call: socket.socket, request: bytes) -> bytes:
+        """The gateway keeps the time limit only for an app that requires a key."""
+        try:
+            return super()._run(child, call, request)
+        except TimeoutError:
+            return protocol.failure_line(TOO_LATE.format(self.time_limit()))
 
     def _finish(self, line: bytes) -> None:
         if line.startswith(FAILURE):
@@ -94,29 +105,21 @@ class Endpoint(Handler):
 
     def _run_plain(self, child: Child, call: socket.socket, request: bytes) -> bytes:
         """A caller that hangs up doesn't end the call. Otherwise a caller could force the model to reload."""
-        seconds = float(os.environ[protocol.SECONDS_VARIABLE])
+        seconds = self.time_limit()
         is_stuck = False
         try:
             send_request(call, request)
             if readable([call], seconds):
                 return read_line(call)
             is_stuck = not ends_by_itself(call)
-            raise HTTPError(HTTPStatus.GATEWAY_TIMEOUT, f"no result within the time limit of {seconds:g} s")
+            raise HTTPError(HTTPStatus.GATEWAY_TIMEOUT, TOO_LATE.format(seconds))
         finally:
             child.end_call(is_stuck)
             self.server.output.take()  # it is in the log, and no later call must deliver it
 
 
 class AppSupervisor(Supervisor):
-    def start_child(self, cache: str, needs_setup: bool) -> Child:
-        child = Child("_served", self.output, cache, needs_setup)
-        if child.has_started:
-            return child
-        child.process.kill()  # in case it has only closed its files
-        if child.process.wait() != protocol.EXIT_TRIED:
-            return child
-        os.environ[protocol.TRIED_VARIABLE] = "1"
-        return Child("_served", self.output, cache, needs_setup=False)
+    worker_module = "_served"
 
     def server_bind(self) -> None:
         """An open port makes the task ready, so a version that has failed to start must not open it."""

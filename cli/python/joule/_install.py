@@ -1,6 +1,7 @@
 """Prepares a worker's environment: the commands of setup=, and the packages of pip=."""
 
 import collections
+import contextlib
 import hashlib
 import importlib
 import json
@@ -18,7 +19,9 @@ def run(command: Sequence[str], name: str) -> None:
     """Run a command, and pass its output on as it comes."""
     print(f"joule: {name}", file=sys.stderr)
     env = {"DEBIAN_FRONTEND": "noninteractive", **os.environ}
-    process = subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace")
+    process = subprocess.Popen(
+        command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace", start_new_session=True
+    )
     last_lines: collections.deque[str] = collections.deque(maxlen=60)
 
     def copy() -> None:
@@ -30,6 +33,9 @@ def run(command: Sequence[str], name: str) -> None:
     copier.start()
     code = process.wait()
     copier.join(1)  # a process in the background may keep the pipe open
+    if copier.is_alive():  # such a server must outlive this process, which a crash or a time limit can end
+        with contextlib.suppress(OSError):
+            subprocess.Popen(["cat"], stdin=process.stdout, stdout=sys.stderr, start_new_session=True)
     if code != 0:
         raise RuntimeError(f"{name} failed with exit code {code}:\n{''.join(last_lines.copy())}")
 

@@ -4,75 +4,122 @@ import ast
 import builtins
 import contextlib
 import inspect
-from collections.abc import Iterable, Iterator
+import re
+import sys
+from collections.abc import Iterable
 from typing import Any
 
 from ._classes import is_own, namespace_of, unwrap
+from ._origins import root_of
 from ._source import look_up, read_definition
 
 ADVICE = 'deploy with the arguments of a real call, such as warm_up={"text": "hello"}'
+HARMLESS = re.compile(r"print|open|_?(?i:log(ger|ging)?)\.\w+|time\.sleep|torch\.(no_grad|inference_mode|autocast)")
+"""Matches the names of functions whose effects prepare no model."""
+
+
+class Scope:
+    """A function's statements, and the names that they can read before the function is called."""
+
+    def __init__(self, function: Any, instance: object):
+        self.body = body_of(function)
+        nodes = [node for statement in self.body for node in ast.walk(statement)]
+        self.known = {**outer_names(function, nodes), "self": instance}
+        self._globals = function.__globals__
+        self._declared = {name for node in nodes if isinstance(node, ast.Global) for name in node.names}
+
+    def run(self, node: ast.AST) -> None:
+        if not isinstance(node, ast.If):
+            exec(ast.unparse(node), self.known)
+            return
+        exec(f"global {', '.join(self._declared)}\n{ast.unparse(node)}", self._globals, dict(self.known))
+
+    def fills_global(self, node: ast.AST) -> bool:
+        match node:
+            case ast.If(
+                ast.Compare(ast.Name(name), [ast.Is()], [ast.Constant(None)]) | ast.UnaryOp(ast.Not(), ast.Name(name)),
+                orelse=[],
+            ):
+                return name in self._declared and name in assigned_names(ast.walk(node))
+        return False
+
+    def has_outer_effect(self, node: ast.AST) -> bool:
+        """Report whether code sets something outside the function, or calls something there only for its effect."""
+        match node:
+            case ast.Name(name, ast.Store()):
+                return name in self._declared
+            case ast.Attribute(ctx=ast.Store() | ast.Del()) | ast.Subscript(ctx=ast.Store() | ast.Del()):
+                return root_of(node) in self.known
+            case ast.Expr(ast.Call(called)) | ast.withitem(ast.Call(called)):
+                is_searched = is_helper(unwrap(self.function_named(called)))
+                return root_of(called) in self.known and not is_searched and not HARMLESS.fullmatch(ast.unparse(called))
+        return False
+
+    def called_by(self, node: ast.expr) -> Any:
+        return self.function_named(node.func) if isinstance(node, ast.Call) else None
+
+    def function_named(self, name: ast.expr) -> Any:
+        """Return None for other objects, whose __getattr__ could do anything."""
+        receiver, _, method = ast.unparse(name).partition(".")
+        value = getattr(type(self.known["self"]), method, None) if receiver == "self" else look_up(name, self.known)
+        if inspect.ismethod(value):
+            value = value.__func__
+        return value if inspect.isfunction(value) or inspect.getattr_static(value, "__wrapped__", None) else None
 
 
 class Loaders:
-    """Runs the imports of a function and of its helpers, and their calls of cached functions.
+    """Runs the imports and loaders of a function and of its helpers, and skips their other code.
 
-    Calls in branches run too: a deploy that fails for an unused model is better than a broken model that serves.
+    A loader is a call of a cached function, or an `if` that fills an empty global. Loaders in branches run too.
+    Where skipped code might prepare a loader, the deploy fails: that is better than serving a wrong model.
     """
 
     def __init__(self, instance: object):
         self._instance = instance
         self._visited: set[object] = set()
-        self._has_skipped = False
-        self.is_out_of_order = False
-        """Whether something ran without the code before it, which might have changed its result."""
+        self._skipped_effect = ""
 
     def visit(self, function: Any) -> None:
-        if hasattr(function, "__wrapped__"):  # its decorator's code doesn't run
-            self._has_skipped = True
         function = unwrap(getattr(function, "__func__", function))
         if not is_helper(function) or function in self._visited:
             return
         self._visited.add(function)
-        body = body_of(function)
-        nodes = list(innermost_first(body))
-        known = {**outer_names(function, nodes), "self": self._instance}
-        for node in nodes:
-            match node:
-                case ast.Import() | ast.ImportFrom() if node in body:
-                    self._run(node, known)
-                case ast.Call():
-                    self._follow(without_thread(node), known)
-                case ast.Import() | ast.ImportFrom() | ast.Global() | ast.Nonlocal() | ast.AugAssign():
-                    self._has_skipped = True
-                case ast.Attribute(ctx=ast.Store() | ast.Del()) | ast.Subscript(ctx=ast.Store() | ast.Del()):
-                    self._has_skipped = True
+        scope = Scope(function, self._instance)
+        for statement in scope.body:
+            if isinstance(statement, ast.Import | ast.ImportFrom):
+                self._run(statement, scope)
+            else:
+                self._search(statement, scope)
 
-    def _follow(self, call: ast.Call, known: dict[str, Any]) -> None:
-        called = self._function_named(call.func, known)
-        if is_cached(called) and names_in(call) <= known.keys():
-            self._run(call, known)
+    def _search(self, node: ast.AST, scope: Scope) -> None:
+        if scope.fills_global(node):
+            self._run(node, scope)
             return
-        if not is_helper(called):
-            self._has_skipped = True
-        self.visit(called)
-        for argument in call.args:  # as in map(helper, items)
-            self.visit(self._function_named(argument, known))
+        if isinstance(node, ast.Expr) and node not in scope.body and is_cached(scope.called_by(node.value)):
+            self._skipped_effect = ast.unparse(node)  # it is there for an effect that only some calls want
+            return
+        for child in ast.iter_child_nodes(node):
+            self._search(child, scope)
+        if isinstance(node, ast.Call):
+            self._follow(without_thread(node), scope)
+        elif scope.has_outer_effect(node):
+            self._skipped_effect = ast.unparse(node)
 
-    def _function_named(self, name: ast.expr, known: dict[str, Any]) -> Any:
-        """Return None for other objects, whose __getattr__ could do anything."""
-        receiver, _, method = ast.unparse(name).partition(".")
-        value = getattr(type(self._instance), method, None) if receiver == "self" else look_up(name, known)
-        if inspect.ismethod(value):
-            value = value.__func__
-        return value if inspect.isfunction(value) or inspect.getattr_static(value, "__wrapped__", None) else None
+    def _follow(self, call: ast.Call, scope: Scope) -> None:
+        if is_cached(scope.called_by(call)) and names_in(call) <= scope.known.keys():
+            self._run(call, scope)
+            return
+        for name in [call.func, *call.args]:  # an argument may be a helper, as in map(helper, items)
+            self.visit(scope.function_named(name))
 
-    def _run(self, node: ast.AST, known: dict[str, Any]) -> None:
-        self.is_out_of_order = self._has_skipped
-        source = ast.unparse(node)
+    def _run(self, node: ast.AST, scope: Scope) -> None:
+        line = ast.unparse(node).partition("\n")[0]
+        if self._skipped_effect and not imports_standard_library(node):
+            raise RuntimeError(f"`{line}` may need `{self._skipped_effect}`, so it can't be tried alone: {ADVICE}")
         try:
-            exec(source, known)
+            scope.run(node)
         except Exception as error:
-            raise RuntimeError(f"`{source}` failed. If it is optional, or needs other statements, {ADVICE}") from error
+            raise RuntimeError(f"`{line}` failed. If it is optional, or needs other statements, {ADVICE}") from error
 
 
 def is_helper(value: Any) -> bool:
@@ -84,10 +131,17 @@ def is_cached(value: Any) -> bool:
     return hasattr(cache, "cache_info") and not inspect.iscoroutinefunction(unwrap(value))
 
 
-def innermost_first(nodes: Iterable[ast.AST]) -> Iterator[ast.AST]:
-    for node in nodes:
-        yield from innermost_first(ast.iter_child_nodes(node))
-        yield node
+def imports_standard_library(node: ast.AST) -> bool:
+    match node:
+        case ast.Import(aliases):
+            return all(alias.name.partition(".")[0] in sys.stdlib_module_names for alias in aliases)
+        case ast.ImportFrom(str(module), level=0):
+            return module.partition(".")[0] in sys.stdlib_module_names
+    return False
+
+
+def assigned_names(nodes: Iterable[ast.AST]) -> set[str]:
+    return {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
 
 
 def body_of(function: Any) -> list[ast.stmt]:
@@ -99,7 +153,7 @@ def body_of(function: Any) -> list[ast.stmt]:
 def outer_names(function: Any, nodes: list[ast.AST]) -> dict[str, Any]:
     """Return the names that a function can read and doesn't assign."""
     assigned = {*function.__code__.co_varnames, *function.__code__.co_cellvars}
-    assigned |= {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
+    assigned |= assigned_names(nodes)
     assigned |= {node.arg for node in nodes if isinstance(node, ast.arg)}
     return {name: value for name, value in (vars(builtins) | namespace_of(function)).items() if name not in assigned}
 

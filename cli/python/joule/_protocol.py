@@ -12,8 +12,6 @@ RESULT_FILE = ".joule-result"
 CONCURRENCY_VARIABLE = "JOULE_FUNCTION_CONCURRENCY"
 """The joule program sets it on each worker."""
 FACTS_VARIABLE, PATH_VARIABLE, SECONDS_VARIABLE = "JOULE_FUNCTION", "JOULE_FUNCTION_PATH", "JOULE_FUNCTION_SECONDS"
-EXIT_TRIED = 97  # a deployed function's loaders work, but another process must serve
-TRIED_VARIABLE = "JOULE_FUNCTION_TRIED"  # tells that process not to try them
 READY = "joule: the worker takes calls"
 """After this line, a worker's log repeats what its calls deliver."""
 

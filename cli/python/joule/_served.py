@@ -13,7 +13,7 @@ from typing import Any
 from . import _plain, _worker
 from ._classes import loaded_classes, unwrap
 from ._loaders import Loaders
-from ._protocol import CONCURRENCY_VARIABLE, EXIT_TRIED, FACTS_VARIABLE, PLAIN, RESULT, TRIED_VARIABLE, line_of
+from ._protocol import CONCURRENCY_VARIABLE, FACTS_VARIABLE, PLAIN, RESULT, line_of
 from ._values import decode, encode, load
 from ._worker import Call, Worker
 
@@ -28,8 +28,8 @@ class ServedWorker(Worker):
                 function = getattr(self._target, self._method) if self._method else self._target
                 if settings["warm_up"]:
                     self._warm_up(function, *load(settings["warm_up"]))
-                elif TRIED_VARIABLE not in os.environ:
-                    self._try_loaders(function)
+                else:
+                    Loaders(self._target).visit(function)
                 self._parameters = _plain.Parameters(function)
         except BaseException as error:
             self.failure = _worker.describe(error)
@@ -37,13 +37,6 @@ class ServedWorker(Worker):
             print(json.loads(self.failure[1:])["error"], file=sys.stderr, flush=True)
             os._exit(1)  # its threads must not keep it alive
         self._classes = {key.partition(":")[2]: kind for key, kind in loaded_classes(facts["classes"]).items()}
-
-    def _try_loaders(self, function: Any) -> None:
-        loaders = Loaders(self._target)
-        loaders.visit(function)
-        if loaders.is_out_of_order:  # this process might give other results than the function would
-            print("joule: the first call will load the model again; warm_up= avoids that", file=sys.stderr, flush=True)
-            os._exit(EXIT_TRIED)
 
     def _warm_up(self, function: Any, args: list[Any], kwargs: dict[str, Any]) -> None:
         connection, caller = socket.socketpair()  # with a caller that never hangs up

@@ -4,6 +4,7 @@ import codecs
 import collections
 import contextlib
 import json
+import math
 import os
 import re
 import select
@@ -12,6 +13,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -169,23 +171,21 @@ class Child:
 
 class Supervisor(ThreadingHTTPServer):
     request_queue_size = 1024
+    worker_module = "_worker"
 
     def __init__(self, address: tuple[str, int], cache: str):
         os.environ.setdefault("PYTHONUNBUFFERED", "1")
         self.output = Output(json.loads(Path(protocol.SETTINGS_FILE).read_bytes())["checked"])
         self.room = threading.Semaphore(int(os.environ[protocol.CONCURRENCY_VARIABLE]))
-        self.child = self.start_child(cache, needs_setup=True)
+        self.child = Child(self.worker_module, self.output, cache, needs_setup=True)
         self.output.end_start(self.child.has_started)
         threading.Thread(target=self._replace_children, args=[cache], daemon=True).start()
         super().__init__(address, Handler)
 
-    def start_child(self, cache: str, needs_setup: bool) -> Child:
-        return Child("_worker", self.output, cache, needs_setup)
-
     def _replace_children(self, cache: str) -> None:
         while self.child.has_started:
             self.child.reaper.join()
-            self.child = self.start_child(cache, needs_setup=False)
+            self.child = Child(self.worker_module, self.output, cache, needs_setup=False)
             if not self.child.has_started:
                 os._exit(1)  # it has worked before, so a new task may work again
 
@@ -240,7 +240,8 @@ class Handler(BaseHTTPRequestHandler):
         return child.explain_failure(line) if line.startswith(FAILURE) else line
 
     def _relay(self, call: socket.socket) -> bytes:
-        while True:
+        deadline = time.monotonic() + self.time_limit()
+        while time.monotonic() < deadline:
             ready = readable([call, self.connection], OUTPUT_SECONDS)
             if self.connection in ready:
                 raise ConnectionAbortedError
@@ -253,6 +254,10 @@ class Handler(BaseHTTPRequestHandler):
             self._stream(self.server.output.take() + line)
             with contextlib.suppress(OSError):
                 call.sendall(b".")  # the generator goes on
+        raise TimeoutError
+
+    def time_limit(self) -> float:
+        return math.inf  # the gateway keeps it
 
     def _finish(self, line: bytes) -> None:
         notes = self.server.output.take()

@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import os
 import re
 import subprocess
 import sys
@@ -43,7 +44,7 @@ def task_of(program: str, warm_up: object = None, **facts: object) -> dict[str, 
         "_SECONDS": facts.get("seconds", "60"),
     }
     env = {f"JOULE_FUNCTION{name}": value for name, value in variables.items()}
-    return {"cwd": "in", "env": {**env, "PATH": "/nowhere"}, "text": True}
+    return {"cwd": "in", "env": {**env, "PATH": facts.get("path", "/nowhere")}, "text": True}
 
 
 @contextlib.contextmanager
@@ -121,6 +122,11 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         assert [ask(port, '{"seconds": 3600}')[0] for _ in range(2)] == [504, 504]
 
 
+def test_a_call_of_the_library_ends_at_the_time_limit_without_the_gateway() -> None:
+    with serve(SLEEPER, seconds="0.1") as port:
+        assert "time limit of 0.1 s" in ask(port, "[[30], {}]", "/secret")[1]
+
+
 @pytest.mark.parametrize(
     ("program", "cause"),
     [
@@ -132,16 +138,18 @@ def test_a_plain_call_ends_at_the_time_limit() -> None:
         (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "such as warm_up="),
         (CACHED + "import os\n@remote\ndef work(): model(os.environ['UNSET'])", "KeyError: 'UNSET'"),
         (CACHED + "C = {'a': 'b'}\n@remote\ndef work(): model('/{}'.format(C.get('a')))", "'/b'"),
-        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "'/default'"),
-        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "'/default'"),
+        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "may need"),
+        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "may need"),
         (CACHED + "C, K = {}, 'a'\n@remote\ndef work():\n  print()\n  model(C.get(K, '/b'))", "'/b'"),
         (CACHED + "import os\nK = 'A'\n@remote\ndef work(): model(os.environ.get(K, '/b'))", "'/b'"),
-        (CACHED + "@remote\ndef work(a):\n  if a: model('/branch')", "'/branch'"),
-        (CACHED + "@remote\ndef work():\n  try: model()\n  except OSError: raise", "'/default'"),
+        (CACHED + "@remote\ndef work(a):\n  if a: return model('/branch')", "'/branch'"),
+        (CACHED + "@remote\ndef work():\n  try: return model()\n  except OSError: raise", "'/default'"),
         (CACHED + "def helper(a): model()\n@remote\ndef work(a): list(map(helper, a))", "'/default'"),
         ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
         (CACHED + "@remote\ndef work(loop): loop.run_in_executor(None, model, '/b')", "'/b'"),
         (CACHED + TIMED + "@timed\n@functools.cache\ndef load(): open('/b')\n@remote\ndef work(): load()", "'/b'"),
+        ("M = None\n@remote\ndef work():\n  global M\n  if M is None: M = open('/b')", "'/b'"),
+        ("M = None\ndef get():\n  global M\n  if not M: M = open('/b')\n@remote\ndef work(): get()", "'/b'"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -238,40 +246,58 @@ def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrenc
 
 
 @pytest.mark.parametrize(
-    ("statements", "result"),
+    ("statements", "serves"),
     [
-        ("return load()", ["base", True]),
-        ("import json; copy = CONFIG; return same(load())", ["base", True]),
-        ("CONFIG['name'] = 'tuned'; return load()", ["tuned", False]),
-        ("global CONFIG; CONFIG = {'name': 'tuned'}; return load()", ["tuned", False]),
-        ("copy = CONFIG; copy |= {'name': 'tuned'}; return load()", ["tuned", False]),
-        ("tune(); return load()", ["tuned", False]),
-        ("return decorated()", ["tuned", False]),
-        ("return load(CONFIG.pop('once'))", ["base", False]),
-        ("import os; os.environ['NAME'] = 'tuned'; import reader; return reader.NAME", "tuned"),
-        ("import reader; return False and reader.proxy()", False),
+        ("print(text); words = text.split(); words.sort(); return same(load())", True),
+        ("same(text); return load()", True),
+        ("global LAZY\n  if LAZY is None: LAZY = load.__wrapped__()\n  return LAZY", True),
+        ("if text: cached_tune()\n  return [CONFIG['name'], True]", True),
+        ("loaded = load(); tune(); import json; return loaded", True),
+        ("import reader; return reader.proxy() if text else load()", True),
+        ("CONFIG['name'] = 'tuned'; return load()", False),
+        ("global CONFIG; CONFIG = {'name': 'tuned'}; return load()", False),
+        ("tune(); return load()", False),
+        ("with contextlib.chdir('/'): return load()", False),
+        ("os.environ['NAME'] = 'tuned'; import reader", False),
     ],
 )
-def test_trying_a_loader_never_changes_a_result(statements: str, result: object) -> None:
+def test_a_loader_never_runs_without_what_prepares_it(statements: str, serves: bool) -> None:
     program = f"""
-import functools, os
-CONFIG = {{"name": "base", "once": 1}}
+import contextlib, functools, os
+CONFIG, LAZY = {{"name": "base"}}, None
 @functools.cache
-def load(_=0): return CONFIG["name"], not os.path.exists("serving")
+def load(): return CONFIG["name"], not os.path.exists("serving")
 def tune(): CONFIG.update(name="tuned")
+@functools.cache
+def cached_tune(): tune()
 def same(value): return list(value)
-def tuning(inner): return functools.wraps(inner)(lambda: tune() or inner())
-@tuning
-def decorated(): return load()
 @remote
-def work(): {statements}
+def work(text=""):
+  {statements}
 """
     Path("user").mkdir()
-    reader = "import os, xmlrpc.client\nNAME = os.getenv('NAME')\nproxy = xmlrpc.client.ServerProxy('http://unused')"
-    Path("user/reader.py").write_text(reader)
+    Path("user/reader.py").write_text("import xmlrpc.client\nproxy = xmlrpc.client.ServerProxy('http://unused')")
     with serve(program) as port:
         Path("in/serving").touch()
-        assert json.loads(ask(port, "")[1]) == result
+        assert bool(port) == serves, Path("log").read_text()
+        assert not serves or ask(port, "") == (200, '["base", true]')
+    assert serves or "can't be tried alone" in Path("log").read_text()
+
+
+def test_a_server_from_setup_outlives_the_functions_process() -> None:
+    program = """
+import os
+SERVER = "mkfifo asks answers; timeout 60 sh -c 'cat asks; echo logs; echo -n alive >answers' &"
+@joule.function(**ON, setup=SERVER)
+def work(crash=False):
+    if crash:
+        os._exit(3)
+    open("asks", "w").close()
+    return open("answers").read()
+"""
+    with serve(program, path=os.defpath, seconds="20") as port:
+        assert ask(port, '{"crash": true}')[0] == 500
+        assert ask(port, "") == (200, '"alive"')
 
 
 def test_a_coroutine_warms_up_in_the_thread_of_its_calls() -> None:

@@ -109,6 +109,7 @@ def test_a_version_whose_model_fails_never_serves(capsys: pytest.CaptureFixture[
     assert "JOULE_FUNCTION_PATH" not in first.stderr
     assert "keeps its settings" in deploy(WORD="good").stderr
     assert "require-key" in first.stderr
+    assert "repeat takes calls at http" in first.stderr
     assert call(["deploy", "--name=repeat", "--volume=", "--cache=", "--dry-run"])["changes"] == []
     abandoned, needed = "joule-lookup-1-a", "joule-lookup-9999999999-a"
     for name in (abandoned, needed):
