@@ -30,7 +30,7 @@ class Endpoint(Handler):
         return float(os.environ[protocol.SECONDS_VARIABLE])
 
     def _run(self, child: Child, call: socket.socket, request: bytes) -> bytes:
-        """The gateway keeps the time limit only for an app that requires a key."""
+        """The gateway enforces the time limit only for an app that requires a key."""
         try:
             return super()._run(child, call, request)
         except TimeoutError:

@@ -6,15 +6,14 @@ import contextlib
 import inspect
 import re
 import sys
-from collections.abc import Iterable
 from typing import Any
 
 from ._classes import is_own, namespace_of, unwrap
 from ._origins import root_of
-from ._source import look_up, read_definition
+from ._source import global_names, look_up, read_definition
 
 ADVICE = 'deploy with the arguments of a real call, such as warm_up={"text": "hello"}'
-HARMLESS = re.compile(r"print|open|_?(?i:log(ger|ging)?)\.\w+|time\.sleep|torch\.(no_grad|inference_mode|autocast)")
+HARMLESS = re.compile(r"print|open|(_?(?i:log(ger|ging)?)|tempfile|time)\.\w+|torch\.(no_grad|inference_mode|autocast)")
 """Matches the names of functions whose effects prepare no model."""
 
 
@@ -25,14 +24,29 @@ class Scope:
         self.body = body_of(function)
         nodes = [node for statement in self.body for node in ast.walk(statement)]
         self.known = {**outer_names(function, nodes), "self": instance}
-        self._globals = function.__globals__
+        self._function = function
         self._declared = {name for node in nodes if isinstance(node, ast.Global) for name in node.names}
 
     def run(self, node: ast.AST) -> None:
-        if not isinstance(node, ast.If):
+        if isinstance(node, ast.If):
+            self._run_as_function(node)
+        else:
             exec(ast.unparse(node), self.known)
-            return
-        exec(f"global {', '.join(self._declared)}\n{ast.unparse(node)}", self._globals, dict(self.known))
+
+    def _run_as_function(self, node: ast.If) -> None:
+        """The statement may set globals, and define functions that use its variables."""
+        definition: Any = ast.parse(f"def load(): global {', '.join(self._declared)}").body[0]
+        definition.body.append(node)
+        code = self._function.__code__
+        needed = sorted(
+            global_names(ast.unparse(definition)) & {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
+        )
+        if missing := [name for name in needed if name not in self.known]:
+            raise NameError(f"only a call gives a value to {', '.join(missing)}")
+        definition.args.args = [ast.arg(name) for name in needed]
+        defined: dict[str, Any] = {}
+        exec(ast.unparse(definition), self._function.__globals__, defined)
+        defined["load"](*(self.known[name] for name in needed))
 
     def fills_global(self, node: ast.AST) -> bool:
         match node:
@@ -40,7 +54,7 @@ class Scope:
                 ast.Compare(ast.Name(name), [ast.Is()], [ast.Constant(None)]) | ast.UnaryOp(ast.Not(), ast.Name(name)),
                 orelse=[],
             ):
-                return name in self._declared and name in assigned_names(ast.walk(node))
+                return name in self._declared
         return False
 
     def has_outer_effect(self, node: ast.AST) -> bool:
@@ -70,7 +84,7 @@ class Scope:
 class Loaders:
     """Runs the imports and loaders of a function and of its helpers, and skips their other code.
 
-    A loader is a call of a cached function, or an `if` that fills an empty global. Loaders in branches run too.
+    A loader is a call of a cached function, or an `if` that fills an empty global. A branch's models are loaded too.
     Where skipped code might prepare a loader, the deploy fails: that is better than serving a wrong model.
     """
 
@@ -95,11 +109,11 @@ class Loaders:
         if scope.fills_global(node):
             self._run(node, scope)
             return
-        if isinstance(node, ast.Expr) and node not in scope.body and is_cached(scope.called_by(node.value)):
-            self._skipped_effect = ast.unparse(node)  # it is there for an effect that only some calls want
-            return
         for child in ast.iter_child_nodes(node):
-            self._search(child, scope)
+            if isinstance(node, ast.If) and isinstance(child, ast.Expr) and is_cached(scope.called_by(child.value)):
+                self._skipped_effect = ast.unparse(child)  # it is there for an effect that only some calls want
+            else:
+                self._search(child, scope)
         if isinstance(node, ast.Call):
             self._follow(without_thread(node), scope)
         elif scope.has_outer_effect(node):
@@ -115,7 +129,7 @@ class Loaders:
     def _run(self, node: ast.AST, scope: Scope) -> None:
         line = ast.unparse(node).partition("\n")[0]
         if self._skipped_effect and not imports_standard_library(node):
-            raise RuntimeError(f"`{line}` may need `{self._skipped_effect}`, so it can't be tried alone: {ADVICE}")
+            raise RuntimeError(f"`{line}` can't be tried alone, since it follows `{self._skipped_effect}`: {ADVICE}")
         try:
             scope.run(node)
         except Exception as error:
@@ -140,10 +154,6 @@ def imports_standard_library(node: ast.AST) -> bool:
     return False
 
 
-def assigned_names(nodes: Iterable[ast.AST]) -> set[str]:
-    return {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
-
-
 def body_of(function: Any) -> list[ast.stmt]:
     with contextlib.suppress(OSError, TypeError):  # it has no source
         return read_definition(function)[1].body
@@ -153,7 +163,7 @@ def body_of(function: Any) -> list[ast.stmt]:
 def outer_names(function: Any, nodes: list[ast.AST]) -> dict[str, Any]:
     """Return the names that a function can read and doesn't assign."""
     assigned = {*function.__code__.co_varnames, *function.__code__.co_cellvars}
-    assigned |= assigned_names(nodes)
+    assigned |= {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
     assigned |= {node.arg for node in nodes if isinstance(node, ast.arg)}
     return {name: value for name, value in (vars(builtins) | namespace_of(function)).items() if name not in assigned}
 

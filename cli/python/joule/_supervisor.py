@@ -257,7 +257,7 @@ class Handler(BaseHTTPRequestHandler):
         raise TimeoutError
 
     def time_limit(self) -> float:
-        return math.inf  # the gateway keeps it
+        return math.inf  # the gateway enforces it
 
     def _finish(self, line: bytes) -> None:
         notes = self.server.output.take()

@@ -138,18 +138,20 @@ def test_a_call_of_the_library_ends_at_the_time_limit_without_the_gateway() -> N
         (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "such as warm_up="),
         (CACHED + "import os\n@remote\ndef work(): model(os.environ['UNSET'])", "KeyError: 'UNSET'"),
         (CACHED + "C = {'a': 'b'}\n@remote\ndef work(): model('/{}'.format(C.get('a')))", "'/b'"),
-        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "may need"),
-        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "may need"),
+        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "follows"),
+        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "follows"),
         (CACHED + "C, K = {}, 'a'\n@remote\ndef work():\n  print()\n  model(C.get(K, '/b'))", "'/b'"),
         (CACHED + "import os\nK = 'A'\n@remote\ndef work(): model(os.environ.get(K, '/b'))", "'/b'"),
         (CACHED + "@remote\ndef work(a):\n  if a: return model('/branch')", "'/branch'"),
-        (CACHED + "@remote\ndef work():\n  try: return model()\n  except OSError: raise", "'/default'"),
+        (CACHED + "@remote\ndef work():\n  try: model()\n  except OSError: raise", "'/default'"),
         (CACHED + "def helper(a): model()\n@remote\ndef work(a): list(map(helper, a))", "'/default'"),
         ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
         (CACHED + "@remote\ndef work(loop): loop.run_in_executor(None, model, '/b')", "'/b'"),
         (CACHED + TIMED + "@timed\n@functools.cache\ndef load(): open('/b')\n@remote\ndef work(): load()", "'/b'"),
         ("M = None\n@remote\ndef work():\n  global M\n  if M is None: M = open('/b')", "'/b'"),
         ("M = None\ndef get():\n  global M\n  if not M: M = open('/b')\n@remote\ndef work(): get()", "'/b'"),
+        ("M = None\ndef fill(): open('/b')\n@remote\ndef work():\n  global M\n  if M is None: fill()", "'/b'"),
+        ("M = None\n@remote\ndef work(id):\n  global M\n  if M is None: M = id", "only a call gives a value to id"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -251,6 +253,8 @@ def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrenc
         ("print(text); words = text.split(); words.sort(); return same(load())", True),
         ("same(text); return load()", True),
         ("global LAZY\n  if LAZY is None: LAZY = load.__wrapped__()\n  return LAZY", True),
+        ("global LAZY; import copy\n  if not LAZY: a = load(); LAZY = lambda: copy.copy(a)\n  return LAZY()", True),
+        ("with tempfile.TemporaryFile(): return load()", True),
         ("if text: cached_tune()\n  return [CONFIG['name'], True]", True),
         ("loaded = load(); tune(); import json; return loaded", True),
         ("import reader; return reader.proxy() if text else load()", True),
@@ -263,7 +267,7 @@ def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrenc
 )
 def test_a_loader_never_runs_without_what_prepares_it(statements: str, serves: bool) -> None:
     program = f"""
-import contextlib, functools, os
+import contextlib, functools, os, tempfile
 CONFIG, LAZY = {{"name": "base"}}, None
 @functools.cache
 def load(): return CONFIG["name"], not os.path.exists("serving")
@@ -287,7 +291,7 @@ def work(text=""):
 def test_a_server_from_setup_outlives_the_functions_process() -> None:
     program = """
 import os
-SERVER = "mkfifo asks answers; timeout 60 sh -c 'cat asks; echo logs; echo -n alive >answers' &"
+SERVER = "mkfifo asks answers; timeout --foreground 60 sh -c 'read _ <asks; echo logs; echo -n alive >answers' &"
 @joule.function(**ON, setup=SERVER)
 def work(crash=False):
     if crash:
