@@ -132,3 +132,20 @@ func TestR3_RealInitOutlivesSharedMemory(t *testing.T) {
 		})
 	}
 }
+
+// Nothing could free such files before a run's results are sent.
+func TestRealFilesInDevCannotUseUpMemory(t *testing.T) {
+	r := newImageRig(t, "")
+	busybox, err := os.ReadFile("/bin/busybox")
+	if err != nil {
+		t.Skip("needs busybox-static")
+	}
+	ref := r.push("shell:1", v1.Config{Entrypoint: []string{"/bin/sh", "-c"}}, map[string]string{"bin/sh": string(busybox)})
+	for n, script := range []string{"cat /dev/zero >/dev/nul", "while true >/dev/$((i += 1)); do :; done"} {
+		req := r.imageTask(n+1, ref, "exec 2>/local/out; "+script)
+		req.MemoryMiB, req.User = 32, "0"
+		if st, out := r.run(req); !strings.Contains(out, "No space left") {
+			t.Errorf("%s: got %q, %+v", script, out, st.Exit)
+		}
+	}
+}
