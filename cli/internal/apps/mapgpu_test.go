@@ -96,7 +96,7 @@ func TestAFailedLookUpOfAModelIsReported(t *testing.T) {
 		in := &frame.Invocation{Deps: frame.Deps{Err: &said}, CLI: cli.NewContext(nil, flags, nil), Timeout: time.Minute}
 		s := &app.Spec{}
 		s.Models = []hostapi.Model{{Source: source, Endpoint: server.URL}}
-		if err := pinModels(in, s); err != nil || !strings.Contains(said.String(), "size is unknown") {
+		if err := pinModels(in, s); err != nil || !strings.Contains(said.String(), "is unknown") {
 			t.Errorf("%s: got %q, %v", source, &said, err)
 		}
 	}

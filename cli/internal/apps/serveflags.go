@@ -168,7 +168,7 @@ func pinModels(in *frame.Invocation, s *app.Spec) error {
 			return err
 		}
 		if bytes == 0 {
-			in.Hint("the model's size is unknown, so a host may lack the room for it")
+			in.Hint("the size of the model at %s is unknown, so a host may lack the room for it", s.Models[i].TaskPath)
 		}
 		s.Resize(func() { s.ModelBytes += bytes })
 	}
