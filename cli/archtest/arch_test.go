@@ -243,14 +243,15 @@ var table = map[string]rule{
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/hcl", "github.com/prometheus/procfs", "go.etcd.io/bbolt", "golang.org/x/sys/unix"}},
 	"driver/hostcall":          {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation":   {ours: []string{"settlement/textfile"}},
+	"driver/internal/cni":      {},
 	"driver/internal/datadisk": {},
 	"internal/lanaddr":         {},
 	"driver/join": {
-		ours: []string{"internal/lanaddr", "driver/internal/datadisk", apis[0], "keepalive", "driver/cdi", "driver/gpu", "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
+		ours: []string{"internal/lanaddr", "driver/internal/cni", "driver/internal/datadisk", apis[0], "keepalive", "driver/cdi", "driver/gpu", "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/internal/datadisk", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"driver/internal/cni", "driver/internal/datadisk", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {

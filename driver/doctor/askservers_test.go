@@ -51,3 +51,23 @@ func TestAHostIsNotReadyUntilItsTestTaskPasses(t *testing.T) {
 		}
 	}
 }
+
+func TestAJoinedHostNeedsEveryCNIPlugin(t *testing.T) {
+	root := t.TempDir()
+	testkit.NoError(t, os.MkdirAll(root+joinedNomadDir, 0o755), os.MkdirAll(root+"/usr/lib/cni", 0o755))
+	examine := func() string {
+		e := &examination{cfg: hostd.Default(), report: &Report{}}
+		e.sys, e.opt = machine(t, root, "nomad 403")
+		checkNomad(t.Context(), e)
+		return render(e.report, root)
+	}
+	for _, name := range []string{"bridge", "firewall", "host-local", "loopback", "portmap"} {
+		if got := examine(); !strings.Contains(got, "/usr/lib/cni lacks "+name) {
+			t.Errorf("without %s:\n%s", name, got)
+		}
+		testkit.WriteFile(t, root+"/usr/lib/cni/"+name, "")
+	}
+	if got := examine(); strings.Contains(got, "CNI") {
+		t.Errorf("with all:\n%s", got)
+	}
+}

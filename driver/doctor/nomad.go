@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/joulecloud/joule/driver/internal/cni"
 )
 
 const pluginName = "nomad-driver-joule"
@@ -45,6 +47,9 @@ func checkNomad(ctx context.Context, e *examination) {
 	ctx, cancel := context.WithTimeout(ctx, e.opt.Timeout)
 	defer cancel()
 	e.checkNomadLink()
+	if dir, missing := cni.Find(e.sys.Root); len(missing) > 0 && e.sys.exists(joinedNomadDir) {
+		e.fail("CNI plugins", "install them there; containernetworking-plugins has them", "tasks with a network can't start: %s lacks %s", dir, strings.Join(missing, ", "))
+	}
 	var self agentSelf
 	status, err := e.getNomad(ctx, "/v1/agent/self", &self)
 	switch {

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/hcl/v2/hclwrite"
 	"github.com/zclconf/go-cty/cty"
 
+	"github.com/joulecloud/joule/driver/internal/cni"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -133,8 +134,6 @@ func nomadProgram(ctx context.Context) string {
 	return firstExisting(bundledNomad)
 }
 
-func cniBridge() string { return firstExisting("/opt/cni/bin/bridge", "/usr/lib/cni/bridge") }
-
 // nomadFiles returns the contents of the client's files by path.
 func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (map[string][]byte, error) {
 	reserved, err := s.cfg.Sell.Reserved()
@@ -145,12 +144,13 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 	if err != nil {
 		return nil, err
 	}
+	cniDir, _ := cni.Find("") // an earlier step has checked it
 	var config bytes.Buffer
 	err = nomadConfig.Execute(&config, struct {
 		*joulev1.NomadClient
 		Host, CNI, Reserved, Subnet, Disk string
 		Plugins                           []string
-	}{client, s.cfg.Host, filepath.Dir(cniBridge()), reserved.HCL(), subnet.String(), s.disk, plugins})
+	}{client, s.cfg.Host, cniDir, reserved.HCL(), subnet.String(), s.disk, plugins})
 	dropIn := strings.Replace(nomadDropInText, "@NOMAD@", nomadProgram(ctx), 1)
 	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: []byte(dropIn)}
 	if len(client.CaPem) > 0 {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/driver/internal/cni"
 	"github.com/joulecloud/joule/driver/unmount"
 	"github.com/joulecloud/joule/internal/atomicfile"
 )
@@ -113,14 +114,20 @@ func startedBefore(ctx context.Context, unit string, files ...string) bool {
 func (s *setup) checkPrograms(ctx context.Context) error {
 	var packages []string
 	for _, p := range [][2]string{{"runc", cmp.Or(findProgram("runc"), findProgram("crun"))}, {"iptables", findProgram("iptables")},
-		{"iproute2", findProgram("ip")}, {"containernetworking-plugins", cniBridge()}} {
+		{"iproute2", findProgram("ip")}} {
 		if p[1] == "" {
 			packages = append(packages, p[0])
 		}
 	}
+	cniDir, missingPlugins := cni.Find("")
+	if slices.Contains(missingPlugins, "bridge") {
+		packages = append(packages, "containernetworking-plugins")
+	}
 	switch {
 	case len(packages) > 0:
 		return fmt.Errorf("programs are missing: apt install %s", strings.Join(packages, " "))
+	case len(missingPlugins) > 0:
+		return fmt.Errorf("%s lacks the CNI plugins %s: install them there", cniDir, strings.Join(missingPlugins, ", "))
 	case nomadProgram(ctx) == "":
 		return errors.New("this machine needs Nomad 1.6 or later to receive tasks: the package joule-host includes it")
 	case !exists(nomadDropIn) && (systemctl(ctx, "is-active", "--quiet", nomadUnit) == nil || systemctl(ctx, "is-enabled", "--quiet", nomadUnit) == nil):

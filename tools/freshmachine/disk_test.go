@@ -28,7 +28,8 @@ func TestSecondDisk(t *testing.T) {
 	host.run("cp hostd.hcl /etc/joule; ! joule join --data-dir /mnt/big; [ ! -L /etc/joule/disk ]", "joined no cluster")
 	host.run("rm -r /mnt/big/*; mkdir /mnt/big/photos; ln -s /mnt/big link; [ ! -e /var/lib/joule/host.key ]", "")
 
-	host.run("mv /usr/lib/cni/portmap .; ! "+join+"link/", "portmap")
+	host.run("mv /usr/lib/cni/portmap .; ! "+join+"link/; [ ! -e /var/lib/joule/host.key ]", "lacks the CNI plugins portmap")
+	host.run("cp /bin/false /usr/lib/cni/portmap; ! "+join+"link/", "test task.*portmap")
 	host.run("! joule doctor", "hasn't passed: .*portmap")
 	host.run("mv portmap /usr/lib/cni; joule join", "earned")
 	host.run("ls "+dir+"/alloc/*/test/local/out/test "+dir+"/images/*; [ ! -e /var/lib/joule/images ]; [ ! -e /var/lib/joule-nomad/alloc ]", "")
