@@ -30,8 +30,13 @@ func followUpgradeGuide(t *testing.T, release string) {
 	host.run("joule join "+first.run("joule invite --supplier home-lab --create-supplier --cpu 0.04 --memory 0.005", token), "earned")
 	writeWebImage(t, host.root+webImage)
 	host.run(asCustomer+"joule login "+first.run("joule customer invite acme --deposit 20 --ref pay_1", token), "acme")
-	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", "")
 	r := &region{servers: servers, host: host, otherHost: host}
+	hasVolumes := release != "0.4"
+	if hasVolumes {
+		r.addVolumes()
+		r.startWriter()
+	}
+	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", "")
 	r.awaitAnswer("web")
 	before := r.tasks()
 	awaitServers := func() { first.await("joule status", "3 of 3 servers healthy") }
@@ -63,6 +68,9 @@ func followUpgradeGuide(t *testing.T, release string) {
 
 	r.awaitAnswer("web")
 	r.keepsTasks(before, "the upgrade")
+	if hasVolumes {
+		r.endWriter()
+	}
 	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name fresh --port 8080", "")
 	r.awaitAnswer("fresh")
 	first.await("joule status", `^Healthy`)
