@@ -10,9 +10,6 @@ const (
 	// busyMax is for how long the client may compute without a pause. Only a template does that: it can't be
 	// interrupted, and goes on after its job has been stopped.
 	busyMax = 30 * time.Second
-	// busyTicksMin is the CPU time, in hundredths of a second, that the client must also have used. With less, it has
-	// mostly waited for a core on an overloaded host. Killing it then could make it start ended tasks again.
-	busyTicksMin = 1000
 	// transferMin is the number of bytes between two samples from which the client counts as copying a stream.
 	transferMin = 1 << 20
 	// pauseWeight is how many busy samples one idle sample makes up for.
@@ -23,16 +20,13 @@ const (
 type activity struct {
 	running bool   // a thread runs, or waits for a core
 	bytes   uint64 // read and written so far
-	ticks   uint   // of CPU time in user mode so far
 }
 
-// busyMeter detects a process that only computes. It counts samples, because a share of CPU time would depend on
-// the machine's other load.
+// busyMeter detects a process that only computes. It counts samples instead of CPU time, so that the machine's
+// other load doesn't matter.
 type busyMeter struct {
-	samples   int
-	bytes     uint64
-	ticks     uint
-	idleTicks uint // when samples was last 0
+	samples int
+	bytes   uint64
 }
 
 func (m *busyMeter) add(a activity) {
@@ -41,15 +35,10 @@ func (m *busyMeter) add(a activity) {
 	} else if a.bytes-m.bytes < transferMin {
 		m.samples++
 	}
-	m.bytes, m.ticks = a.bytes, a.ticks
-	if m.samples == 0 {
-		m.idleTicks = a.ticks
-	}
+	m.bytes = a.bytes
 }
 
-func (m *busyMeter) isOver() bool {
-	return time.Duration(m.samples)*clientEvery >= busyMax && m.ticks >= m.idleTicks+busyTicksMin
-}
+func (m *busyMeter) isOver() bool { return time.Duration(m.samples)*clientEvery >= busyMax }
 
 // sampler reads a process's activity. It reads the threads only if the process has used CPU time lately.
 type sampler struct {
@@ -63,7 +52,7 @@ func (s *sampler) read(p procfs.Proc) activity {
 	mayRun := s.wasRunning || stat.UTime > s.cpuTicks+1
 	s.cpuTicks = stat.UTime
 	s.wasRunning = mayRun && hasRunningThread(p)
-	return activity{running: s.wasRunning, bytes: counters.RChar + counters.WChar, ticks: stat.UTime}
+	return activity{running: s.wasRunning, bytes: counters.RChar + counters.WChar}
 }
 
 func hasRunningThread(p procfs.Proc) bool {

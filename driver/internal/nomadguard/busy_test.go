@@ -20,9 +20,7 @@ func TestOnlyEndlessComputingIsOver(t *testing.T) {
 		var meter busyMeter
 		var got time.Duration
 		for n := range uint64(time.Hour / clientEvery) {
-			sample := c.sample(n)
-			sample.ticks = uint(n) * 10 // half a core
-			meter.add(sample)
+			meter.add(c.sample(n))
 			if meter.isOver() {
 				got = time.Duration(n+1) * clientEvery
 				break
@@ -31,19 +29,5 @@ func TestOnlyEndlessComputingIsOver(t *testing.T) {
 		if (got - c.over).Abs() > time.Second {
 			t.Errorf("%s: over after %v, want %v", name, got, c.over)
 		}
-	}
-}
-
-func TestWaitingForACoreIsNoComputing(t *testing.T) {
-	const earlierTicks = 100_000
-	var meter busyMeter
-	meter.add(activity{ticks: earlierTicks})
-	var after time.Duration
-	for !meter.isOver() {
-		after += clientEvery
-		meter.add(activity{running: true, ticks: earlierTicks + uint(after/clientEvery)}) // a twentieth of a core
-	}
-	if after != 200*time.Second {
-		t.Errorf("over after %v", after)
 	}
 }

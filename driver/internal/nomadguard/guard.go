@@ -81,6 +81,9 @@ const restartPause = 2 * time.Second
 // supervise runs the client, and starts it again after each overload.
 func supervise(ctx context.Context, cfg Config, d dirs, signals <-chan os.Signal, log *slog.Logger) error {
 	for {
+		if err := finishExitedRuns(d); err != nil {
+			log.Error("runs that have just ended may start again", "error", err)
+		}
 		client, err := start(cfg.Command)
 		if err != nil {
 			return err

@@ -38,7 +38,10 @@ var handle = func() *codec.MsgpackHandle {
 type allocation struct {
 	ID, Namespace, JobID, TaskGroup string
 	CreateTime                      int64
-	Job                             struct{ TaskGroups []group }
+	Job                             struct {
+		Type       string
+		TaskGroups []group
+	}
 
 	recordBytes int
 	running     bool      // one of its tasks is
@@ -52,8 +55,14 @@ type group struct {
 }
 
 type task struct {
-	Name      string
-	Templates []template
+	Name          string
+	Templates     []template
+	RestartPolicy restartPolicy
+}
+
+type restartPolicy struct {
+	Attempts int
+	Mode     string
 }
 
 type template struct{ EmbeddedTmpl, LeftDelim, RightDelim, SourcePath, DestPath string }
@@ -146,12 +155,10 @@ func readAllocation(b *bbolt.Bucket) (allocation, error) {
 // those that still run, and reports the message.
 func (s *clientState) fail(allocs []allocation, message string) error {
 	now := time.Now()
-	failTask := func(state map[string]any) {
+	addEvent := func(state map[string]any) {
 		events, _ := state["Events"].([]any)
 		state["Events"] = append(events, map[string]any{"Type": "Killing", "Time": now.UnixNano(), "DisplayMessage": message, "FailsTask": true})
-		state["State"], state["Failed"], state["FinishedAt"] = "dead", true, now
 	}
-	endRun := func(local map[string]any) { local["RunComplete"] = true }
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		for _, a := range allocs {
 			if !a.live {
@@ -162,11 +169,19 @@ func (s *clientState) fail(allocs []allocation, message string) error {
 				if err != nil {
 					return err
 				}
-				if err := errors.Join(edit(b, taskStateKey, failTask), edit(b, localStateKey, endRun)); err != nil {
+				if err := errors.Join(edit(b, taskStateKey, addEvent), markDead(b, true)); err != nil {
 					return err
 				}
 			}
 		}
 		return nil
 	})
+}
+
+func markDead(task *bbolt.Bucket, hasFailed bool) error {
+	return errors.Join(
+		edit(task, taskStateKey, func(state map[string]any) {
+			state["State"], state["Failed"], state["FinishedAt"] = "dead", hasFailed, time.Now()
+		}),
+		edit(task, localStateKey, func(local map[string]any) { local["RunComplete"] = true }))
 }
