@@ -24,6 +24,9 @@ class Scope:
         self.body = body_of(function)
         nodes = [node for statement in self.body for node in ast.walk(statement)]
         self.known = {**outer_names(function, nodes), "self": instance}
+        branches = [node for node in nodes if isinstance(node, ast.If | ast.Match | ast.ExceptHandler)]
+        self.conditional = {node for branch in branches for node in ast.walk(branch)}
+        self._stores = [node for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)]
         self._function = function
         self._declared = {name for node in nodes if isinstance(node, ast.Global) for name in node.names}
 
@@ -38,11 +41,13 @@ class Scope:
         definition: Any = ast.parse(f"def load(): global {', '.join(self._declared)}").body[0]
         definition.body.append(node)
         code = self._function.__code__
-        needed = sorted(
-            global_names(ast.unparse(definition)) & {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
-        )
-        if missing := [name for name in needed if name not in self.known]:
-            raise NameError(f"only a call gives a value to {', '.join(missing)}")
+        local = {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
+        needed = sorted(global_names(ast.unparse(definition)) & local)
+        earlier = {store.id for store in self._stores if store.lineno < node.lineno} & local
+        earlier |= inspect.signature(self._function).parameters.keys()
+        missing = {*needed, *(earlier & names_in(node))} - self.known.keys()
+        if missing:
+            raise NameError(f"these variables are set only during a call: {', '.join(sorted(missing))}")
         definition.args.args = [ast.arg(name) for name in needed]
         defined: dict[str, Any] = {}
         exec(ast.unparse(definition), self._function.__globals__, defined)
@@ -110,7 +115,7 @@ class Loaders:
             self._run(node, scope)
             return
         for child in ast.iter_child_nodes(node):
-            if isinstance(node, ast.If) and isinstance(child, ast.Expr) and is_cached(scope.called_by(child.value)):
+            if child in scope.conditional and isinstance(child, ast.Expr) and is_cached(scope.called_by(child.value)):
                 self._skipped_effect = ast.unparse(child)  # it is there for an effect that only some calls want
             else:
                 self._search(child, scope)
@@ -178,5 +183,5 @@ def without_thread(call: ast.Call) -> ast.Call:
     return call
 
 
-def names_in(call: ast.Call) -> set[str]:
-    return {node.id for node in ast.walk(call) if isinstance(node, ast.Name)}
+def names_in(code: ast.AST) -> set[str]:
+    return {node.id for node in ast.walk(code) if isinstance(node, ast.Name)}
