@@ -14,7 +14,7 @@ type taskEvent struct {
 	ExitCode, Signal int
 }
 
-// finishExitedRuns completes what the last client had begun. A client records a task's exit, destroys the task, and only
+// finishExitedRuns marks batch tasks as dead if they have exited. A client records a task's exit, destroys the task, and only
 // then marks it as dead. If it is killed in between, the next client runs the task again, and the customer pays twice.
 func finishExitedRuns(d dirs) error {
 	state, err := openState(d.state)
@@ -35,15 +35,18 @@ func finishExitedRuns(d dirs) error {
 		}
 		t := a.tasks()[0]
 		err = errors.Join(err, state.db.Update(func(tx *bbolt.Tx) error {
-			return finishIfExited(tx.Bucket(allocationsBucket).Bucket([]byte(a.ID)).Bucket(taskBucket(t.Name)), t.RestartPolicy)
+			return finishIfExited(tx.Bucket(allocationsBucket).Bucket([]byte(a.ID)).Bucket(taskBucket(t.Name)), t.RestartPolicy.Attempts)
 		}))
 	}
 	return err
 }
 
 // finishIfExited marks a task as dead if it has exited by itself, and Nomad wouldn't restart it.
-func finishIfExited(b *bbolt.Bucket, policy restartPolicy) error {
-	var state struct{ Events []taskEvent }
+func finishIfExited(b *bbolt.Bucket, restarts int) error {
+	var state struct {
+		Events []taskEvent
+		Failed bool
+	}
 	if err := get(b, taskStateKey, &state); err != nil {
 		return err
 	}
@@ -57,8 +60,8 @@ func finishIfExited(b *bbolt.Bucket, policy restartPolicy) error {
 	if len(events) > 1 && events[1].Type != "Started" { // Nomad keeps only ten events, so the start may be missing
 		return nil
 	}
-	hasFailed := events[0] != taskEvent{Type: "Terminated"}
-	if hasFailed && policy != (restartPolicy{Attempts: 0, Mode: "fail"}) {
+	hasFailed := state.Failed || events[0] != taskEvent{Type: "Terminated"}
+	if hasFailed && restarts > 0 {
 		return nil
 	}
 	return markDead(b, hasFailed)

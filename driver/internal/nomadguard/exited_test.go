@@ -22,7 +22,9 @@ func TestARunThatHasExitedIsNotStartedAgain(t *testing.T) {
 	}{
 		{"batch", "Started,Terminated", 0, 3, succeeded},
 		{"batch", "Driver,Terminated,Driver", 0, 0, succeeded},
-		{"batch", "Started,Terminated,Not Restarting", 137, 0, failed},
+		{"batch", "Started,Terminated", 137, 0, failed},
+		{"batch", "Started,Terminated: task not found", 0, 0, failed},
+		{"batch", "Forgotten Failure,Terminated", 0, 0, failed},
 		{"batch", "Started,Terminated", 1, 3, unchanged},
 		{"batch", "Started,Terminated,Restarting,Started", 0, 0, unchanged},
 		{"batch", "Started,Restart Signaled,Terminated", 0, 0, unchanged},
@@ -39,13 +41,16 @@ func TestARunThatHasExitedIsNotStartedAgain(t *testing.T) {
 		}
 		var events []taskEvent
 		for name := range strings.SplitSeq(c.events, ",") {
-			events = append(events, taskEvent{Type: name, ExitCode: c.code})
+			kind, message, _ := strings.Cut(name, ": ")
+			events = append(events, taskEvent{Type: kind, Message: message, ExitCode: c.code})
 		}
 		withAllocation(func(b *bbolt.Bucket) error {
 			a := testkit.Must(readAllocation(b))
-			a.Job.Type, a.tasks()[0].RestartPolicy = c.kind, restartPolicy{c.attempts, "fail"}
+			a.Job.Type, a.tasks()[0].RestartPolicy.Attempts = c.kind, c.attempts
 			testkit.NoError(t, edit(b, allocKey, func(fields map[string]any) { fields["Alloc"] = a }))
-			return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) { fields["Events"] = events })
+			return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) {
+				fields["Events"], fields["Failed"] = events, events[0].Type == "Forgotten Failure"
+			})
 		})
 
 		testkit.NoError(t, finishExitedRuns(d))

@@ -57,12 +57,7 @@ type group struct {
 type task struct {
 	Name          string
 	Templates     []template
-	RestartPolicy restartPolicy
-}
-
-type restartPolicy struct {
-	Attempts int
-	Mode     string
+	RestartPolicy struct{ Attempts int }
 }
 
 type template struct{ EmbeddedTmpl, LeftDelim, RightDelim, SourcePath, DestPath string }
