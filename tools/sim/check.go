@@ -117,7 +117,8 @@ func (c *cluster) check(h *history) {
 			continue
 		}
 		if !ok {
-			c.tb.Errorf("%s: acknowledged %T %q is lost", o.client, o.env.Command, o.env.Key)
+			c.tb.Errorf("%s: acknowledged %T %q is lost: its result was %+v, and the journal has %+v and the refusals %+v",
+				o.client, o.env.Command, o.env.Key, o.result, byKey[o.env.Key], refusals[o.env.Key])
 			continue
 		}
 		if o.env.Key != "" && !reflect.DeepEqual(o.result, d.result) {
