@@ -250,14 +250,13 @@ func TestRealImage(t *testing.T) {
 // noRoots checks that no task's root is left.
 func (r *imageRig) noRoots() {
 	r.t.Helper()
-	r.await("roots to be removed", func() bool {
+	// Both are checked together, because hostd mounts a new root when it tries the card of a killed task.
+	r.await("roots to be removed and unmounted", func() bool {
 		left, _ := filepath.Glob(filepath.Join(r.cfg.DataDir, "images", "roots", "*"))
 		more, _ := filepath.Glob(filepath.Join(r.runDir(), "roots", "*"))
-		return len(left)+len(more) == 0
+		mounts, err := os.ReadFile("/proc/self/mountinfo")
+		return len(left)+len(more) == 0 && err == nil && !strings.Contains(string(mounts), r.runDir())
 	})
-	if b, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Contains(string(b), r.runDir()) {
-		r.t.Errorf("mounts left below %s: %v", r.runDir(), err)
-	}
 }
 
 // What a hostile image tries, it fails at.
