@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/filetree"
@@ -41,6 +42,7 @@ func TestAnInterruptedPutGoesOn(t *testing.T) {
 			first, second := w.as(acme, nil, "data"), w.as(acme, nil, "data")
 			first.ResumeFile, second.ResumeFile = log, log
 			w.refuses(first.Put(w.interrupting(first), &volume.Copy{Dir: dir}), "canceled")
+			synctest.Wait() // a request of the interrupted put may still be at the server
 			meanwhile(w, log)
 			w.sent.Store(0)
 			testkit.NoError(w.t, second.Put(w.t.Context(), &volume.Copy{Dir: dir}))
