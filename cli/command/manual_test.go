@@ -64,7 +64,7 @@ func synopsis(name string, c *cli.Command) string {
 			optional = append(optional, "["+flag+"]")
 		}
 	}
-	const optionalMax = 3
+	const optionalMax = 1
 	if len(optional) > optionalMax { // the table of flags has them
 		optional = []string{"[flags]"}
 	}
@@ -75,6 +75,11 @@ func synopsis(name string, c *cli.Command) string {
 type flagUse struct{ typed, meaning string }
 
 var variable = regexp.MustCompile(`\[(\$\w+)\]$`)
+
+// conventional matches the help of --after, --limit and --yes where it adds nothing to the conventions in cli.md.
+var conventional = regexp.MustCompile(`^(only \w+ with a larger NUMBER \(default: "0"\)` +
+	`|at most this NUMBER of [\w ]+, up to 10000 \(default: "1000"\)` +
+	`|confirm [\w -]+ \(required\))$`)
 
 // explain returns what a flag's help says.
 func explain(f cli.Flag) flagUse {
@@ -114,6 +119,9 @@ func TestManualHasEveryCommand(t *testing.T) {
 					t.Errorf("joule %s --%s has no explanation", name, f.Names()[0])
 				}
 				use := explain(f)
+				if conventional.MatchString(use.meaning) {
+					continue
+				}
 				flags[page][use] = append(flags[page][use], "`"+name+"`")
 			}
 		}
