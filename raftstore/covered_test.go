@@ -19,7 +19,7 @@ type follower struct {
 	conf   raft.Configuration
 }
 
-func newFollower(t *testing.T) *follower {
+func newFollower(t *testing.T, changes ...func(*Config)) *follower {
 	t.Helper()
 	f := &follower{t: t, sm: &list{}, leader: newScriptedPeer(t, "b")}
 	cfg := testConfig(t, "a", t.TempDir())
@@ -30,6 +30,9 @@ func newFollower(t *testing.T) *follower {
 	}
 	cfg.Listener = l
 	cfg.Bootstrap = []Peer{{ID: "a", Addr: l.Addr().String()}, {ID: "b", Addr: f.leader.addr()}, {ID: "c", Addr: "127.0.0.1:1"}}
+	for _, change := range changes {
+		change(&cfg)
+	}
 	f.s = mustOpen(t, cfg, f.sm)
 	f.conf = f.s.raft.GetConfiguration().Configuration()
 	return f

@@ -22,6 +22,7 @@
 //     written again (wal.go).
 //   - A snapshot that is installed takes nothing along that was acknowledged, and
 //     leaves no follower behind that refuses everything (covered.go).
+//   - A vote that a crash has stored in part counts for nobody (votes.go).
 //   - A restore that fails on a running server stops it as well, since its
 //     state is then neither the old nor the new one.
 //   - A read point (VerifyRead) that also holds right after an election: the

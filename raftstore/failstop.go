@@ -165,5 +165,10 @@ func (s *failStop) Set(key, val []byte) error {
 }
 
 func (s *failStop) SetUint64(key []byte, val uint64) error {
+	if string(key) == keyVoteTerm {
+		if err := s.forgetCandidate(); err != nil {
+			return err
+		}
+	}
 	return s.Set(key, binary.LittleEndian.AppendUint64(nil, val))
 }

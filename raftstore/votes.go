@@ -41,3 +41,13 @@ func voterID(id []byte, r *raft.Raft) []byte {
 	}
 	return voter
 }
+
+// The stable keys under which hashicorp/raft stores its last vote.
+const (
+	keyVoteTerm      = "LastVoteTerm"
+	keyVoteCandidate = "LastVoteCand"
+)
+
+// forgetCandidate comes before a new vote is stored. The library writes the vote's term first, and then its
+// candidate. A crash in between would give the new term's vote to the previous candidate, however short its log is.
+func (s *failStop) forgetCandidate() error { return s.Set([]byte(keyVoteCandidate), nil) }
