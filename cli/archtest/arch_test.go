@@ -229,7 +229,7 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {

@@ -18,16 +18,8 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/lanaddr"
 )
-
-// notPublic are the networks of IANA's special-purpose registries that may lead to
-// something of the supplier's. A namespace's own loopback is not among them.
-var notPublic = []string{
-	"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24", "192.168.0.0/16", "198.18.0.0/15",
-	"224.0.0.0/4", "240.0.0.0/4",
-	"168.63.129.16/32", // Azure's, where its machines get their settings
-	"64:ff9b:1::/48", "fc00::/7", "fe80::/10", "fec0::/10", "ff00::/8",
-}
 
 const (
 	everyNetwork = "*"              // in allow_networks
@@ -73,7 +65,7 @@ type fence struct {
 // fence builds a fence from the host's current addresses and DNS servers.
 func (c *Isolation) fence() (*fence, error) {
 	f := &fence{noSMTP: !c.OpenSMTP}
-	for _, s := range notPublic {
+	for _, s := range lanaddr.NotPublic {
 		f.closed = append(f.closed, netip.MustParsePrefix(s))
 	}
 	for _, s := range c.AllowNetworks {
@@ -285,7 +277,7 @@ func (r *Runner) closeSMTP(ctx context.Context, namespace string) error {
 		return nil
 	}
 	f := &fence{noSMTP: true}
-	for _, s := range slices.Concat(notPublic, r.cfg.Isolation.AllowNetworks) {
+	for _, s := range slices.Concat(lanaddr.NotPublic, r.cfg.Isolation.AllowNetworks) {
 		if p, err := parseNetwork(s); err == nil { // not everyNetwork
 			f.open = append(f.open, p)
 		}

@@ -11,9 +11,10 @@ import (
 	"strings"
 
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/lanaddr"
 )
 
-// private lists the networks of notPublic that a customer may intend to reach. Libraries
+// private lists the networks of lanaddr.NotPublic that a customer may intend to reach. Libraries
 // contact the others by themselves, for cloud metadata or discovery.
 var private = []string{"10.0.0.0/8", "100.64.0.0/10", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7"}
 
@@ -107,7 +108,7 @@ func refusedBy(rule string) string {
 		return ""
 	}
 	p, err := netip.ParsePrefix(f[4])
-	if err != nil || slices.Contains(notPublic, p.String()) && !slices.Contains(private, p.String()) {
+	if err != nil || slices.Contains(lanaddr.NotPublic, p.String()) && !slices.Contains(private, p.String()) {
 		return ""
 	}
 	return p.String()

@@ -11,8 +11,14 @@ import (
 	"time"
 )
 
-// sharedNet is used inside carriers and overlay networks.
-var sharedNet = netip.MustParsePrefix("100.64.0.0/10")
+// NotPublic are the networks of IANA's special-purpose registries that may lead to something of the supplier's.
+// Neither a task nor a download for a task may reach them. Loopback isn't listed, since a task has its own.
+var NotPublic = []string{
+	"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24", "192.168.0.0/16", "198.18.0.0/15",
+	"224.0.0.0/4", "240.0.0.0/4",
+	"168.63.129.16/32", // where Azure's machines get their settings
+	"64:ff9b:1::/48", "fc00::/7", "fe80::/10", "fec0::/10", "ff00::/8",
+}
 
 // IsPrivate reports whether an address isn't routed on the internet, or is in one of this machine's networks.
 func IsPrivate(ip netip.Addr) (bool, error) {
@@ -23,7 +29,8 @@ func IsPrivate(ip netip.Addr) (bool, error) {
 			return true, nil
 		}
 	}
-	return !ip.IsGlobalUnicast() || ip.IsPrivate() || sharedNet.Contains(ip), err
+	isListed := slices.ContainsFunc(NotPublic, func(network string) bool { return netip.MustParsePrefix(network).Contains(ip) })
+	return isListed || !ip.IsGlobalUnicast(), err
 }
 
 // MayBePrivate is IsPrivate for HOST[:PORT]. It is also true of a name that doesn't resolve now.
@@ -39,8 +46,8 @@ func MayBePrivate(ctx context.Context, address string) bool {
 	return err != nil
 }
 
-// metadataServices are those of AWS, Alibaba Cloud and Azure that aren't link-local.
-var metadataServices = []string{"fd00:ec2::254", "100.100.100.200", "168.63.129.16"}
+// metadataServices are those of AWS, Alibaba Cloud, Azure and Oracle that aren't link-local.
+var metadataServices = []string{"fd00:ec2::254", "100.100.100.200", "168.63.129.16", "192.0.0.192"}
 
 // Check returns an error unless an invitation may open IP[:PORT] to jobs. It refuses loopback and clouds' metadata,
 // and also names, since whoever controls a name could point it there later.
