@@ -25,6 +25,8 @@ type pace struct {
 	began time.Time
 	limit time.Time // zero: none
 	marks []paceMark
+
+	hasAsked bool // req.Accept was called
 }
 
 type paceMark struct {
@@ -52,18 +54,14 @@ func (p *pace) deadline(bytes int64) time.Time {
 func (p *pace) watch(ctx context.Context, f *flight, every time.Duration) error {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
-	accept := p.req.Accept
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
 		}
-		if env := f.env.Load(); env != nil && accept != nil {
-			if err := accept(*env); err != nil {
-				return err
-			}
-			accept = nil
+		if err := p.acceptImage(f); err != nil {
+			return err
 		}
 		progress := f.progress()
 		f.extendDeadline(p.deadline(progress.Bytes))
@@ -71,6 +69,16 @@ func (p *pace) watch(ctx context.Context, f *flight, every time.Duration) error 
 			return err
 		}
 	}
+}
+
+// acceptImage shows the request the image's variables as soon as they are known, so that a refused image isn't pulled whole.
+func (p *pace) acceptImage(f *flight) error {
+	env := f.env.Load()
+	if env == nil || p.req.Accept == nil || p.hasAsked {
+		return nil
+	}
+	p.hasAsked = true
+	return p.req.Accept(*env)
 }
 
 // judge returns an error if the pull is overdue, or would be at the rate of the last paceWindow.
