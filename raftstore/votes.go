@@ -50,4 +50,5 @@ const (
 
 // forgetCandidate comes before a new vote is stored. The library writes the vote's term first, and then its
 // candidate. A crash in between would give the new term's vote to the previous candidate, however short its log is.
+// The empty value reads back as non-nil, so the library takes it for another candidate.
 func (s *failStop) forgetCandidate() error { return s.Set([]byte(keyVoteCandidate), nil) }

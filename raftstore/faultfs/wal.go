@@ -160,9 +160,8 @@ func (m *Meta) Load(string) (types.PersistentState, error) {
 
 func (m *Meta) change(what string, change func()) error {
 	m.d.mu.Lock()
-	err := m.d.begin("sync", "meta/"+what)
-	m.d.mu.Unlock()
-	if err != nil {
+	defer m.d.mu.Unlock() // no crash comes between the success and the change
+	if err := m.d.begin("sync", "meta/"+what); err != nil {
 		return err
 	}
 	m.mu.Lock()

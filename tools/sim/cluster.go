@@ -297,6 +297,11 @@ func (s *server) down(kept faultfs.Kept) {
 	s.c.rng.mu.Lock()
 	next := s.disk.Restart(s.c.rng.r, kept)
 	s.c.rng.mu.Unlock()
+	// With an exact mark, the next start reports any log entry that was written and is gone. Clients notice
+	// such a loss only if other faults coincide with it.
+	if mark := s.disk.Content(markPath); mark != nil && s.c.rng.n(2) == 0 {
+		next.SetContent(markPath, mark)
+	}
 	s.meta = s.meta.On(next)
 	s.disk = next
 	if s.node != nil {
