@@ -38,7 +38,7 @@ CLUSTER_TOOLS := $(CLUSTER_TOOLS:$(CURDIR)/%=%)
 DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 
 # The packages whose tests need no whole cluster. The slowest are named first, so that they start first.
-SLOWEST := ./driver/hostd ./settlement/server ./settlement/daemon ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture
+SLOWEST := ./settlement/internal/volumes ./driver/hostd ./settlement/server ./settlement/daemon ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture
 PACKAGES = $(filter-out %/e2e,$(call with_tests,$(SLOWEST) ./...))
 with_tests = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
