@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"strings"
 	"sync"
 	"time"
@@ -221,7 +222,9 @@ func (s *server) unflip() {
 	s.flipped = nil
 }
 
+// markIsExact also compares the checksum. A torn write can leave the right index in a mark that raftstore ignores.
 func (s *server) markIsExact(last uint64) bool {
-	b := s.disk.Content(markPath)
-	return len(b) >= 8 && binary.LittleEndian.Uint64(b) == last
+	want := binary.LittleEndian.AppendUint64(nil, last)
+	want = binary.LittleEndian.AppendUint32(want, crc32.Checksum(want, crc32.MakeTable(crc32.Castagnoli)))
+	return bytes.Equal(s.disk.Content(markPath), want)
 }
