@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 )
 
@@ -57,10 +58,18 @@ func Check(address string) error {
 	if err != nil || u.Host != address || ip == nil {
 		return fmt.Errorf("want an IP address and port, such as 10.0.0.1:5000 (got %.80q)", address)
 	}
+	if _, port, err := net.SplitHostPort(address); err == nil && !isPort(port) {
+		return fmt.Errorf("want a port from 1 to 65535 (got %.80q)", address)
+	}
 	if !ip.IsGlobalUnicast() || slices.Contains(metadataServices, ip.String()) {
 		return fmt.Errorf("want an address that other machines can reach (got %q)", address)
 	}
 	return nil
+}
+
+func isPort(text string) bool {
+	port, err := strconv.ParseUint(text, 10, 16)
+	return err == nil && port > 0
 }
 
 func hostOf(address string) string { return (&url.URL{Host: address}).Hostname() }

@@ -30,3 +30,14 @@ func TestMetadataServicesAreClosed(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckKnowsPorts(t *testing.T) {
+	for address, isValid := range map[string]bool{
+		"10.0.0.1": true, "10.0.0.1:65535": true, "[fd00::1]:1": true,
+		"10.0.0.1:": false, "10.0.0.1:0": false, "10.0.0.1:65536": false, "[fd00::1]:99999": false,
+	} {
+		if err := Check(address); (err == nil) != isValid {
+			t.Errorf("Check(%q) = %v", address, err)
+		}
+	}
+}

@@ -33,7 +33,7 @@ func inviteCommand(b *frame.Builder) *cli.Command {
 			&cli.StringFlag{Name: "class", Value: "crowd", Usage: "`CLASS` of the hosts: crowd or datacenter"},
 			&cli.StringFlag{Name: "uses", Value: "1", Usage: "`NUMBER` of machines"},
 			&cli.StringFlag{Name: "for", Value: "7d", Usage: "`TIME` until the invitation expires"},
-			frame.TextFlag("registry", "IP `ADDRESSES` of private registries, such as 10.0.0.1:5000, which the supplier is asked to allow"),
+			&cli.StringSliceFlag{Name: "registry", Usage: "IP `ADDRESS` of a private registry, such as 10.0.0.1:5000, which the supplier is asked to allow; may be repeated"},
 			&cli.StringFlag{Name: "login", Usage: "also create a supplier login with this `NAME`, and log the machine's root user in with it"},
 		}, offerFlags()...),
 	})
@@ -76,7 +76,7 @@ func invite(in *frame.Invocation) error {
 	if _, err := parseOffer(made.Offer); err != nil {
 		return err
 	}
-	made.Registries = strings.Fields(strings.ReplaceAll(in.CLI.String("registry"), ",", " "))
+	made.Registries = in.CLI.StringSlice("registry")
 	for _, address := range made.Registries {
 		if err := lanaddr.Check(address); err != nil {
 			return frame.Invalidf("suppliers can list a registry's name in images.registries of hostd.hcl", "--registry: %v", err)
