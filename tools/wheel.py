@@ -46,7 +46,8 @@ def write_wheel(version: str, platform: str, program: Path, directory: Path, *no
     files[program_name] = program.read_bytes()
     files[f"{info}/licenses/LICENSE"] = (ROOT / "LICENSE").read_bytes()
     files |= {f"{info}/licenses/{path.name}": path.read_bytes() for path in notices}
-    files[f"{info}/METADATA"] = METADATA.format(name=NAME, version=version).encode()
+    notice_fields = "".join(f"License-File: {path.name}\n" for path in notices)
+    files[f"{info}/METADATA"] = (METADATA.format(name=NAME, version=version) + notice_fields).encode()
     files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nGenerator: wheel.py\nRoot-Is-Purelib: false\n{tags}".encode()
     files[f"{info}/entry_points.txt"] = ENTRY_POINTS.encode()
     record = "".join(f"{name},sha256={digest(data)},{len(data)}\n" for name, data in files.items())

@@ -68,7 +68,7 @@ func (p *Programs) Resolve() error {
 	}
 	if p.Nomad == "" {
 		if p.Nomad, err = findProgram("nomad", beside); err != nil {
-			return errors.New("-nomad: no nomad on PATH: install Nomad 1.6 or newer, or build one (`make tools` in Joule's source)")
+			return errors.New("-nomad: no nomad on PATH: use the release's archive joule-demo, which has every program, or install Nomad 1.6 or newer (`make tools` in Joule's source)")
 		}
 	}
 	if p.Runtime == "" {
