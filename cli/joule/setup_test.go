@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/cli/internal/devbucket"
+	"github.com/joulecloud/joule/driver/join/invitation"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
@@ -159,5 +162,27 @@ func TestInitTakesABucketAndSaysWhatRemains(t *testing.T) {
 	} {
 		m.prints(2, line+" "+flags, want)
 	}
-	m.prints(0, line+" --volumes http://10.0.0.1/b", "volumes +in http://10.0.0.1/b.*joule rate set .*joule mint .*joule invite .*joule customer invite ")
+
+	s3, _, err := devbucket.New("127.0.0.1", "lab", "secret")
+	m.ok(err)
+	store := httptest.NewServer(s3.Handler)
+	defer store.Close()
+	bucket := store.URL + "/volumes"
+	for flags, want := range map[string]string{
+		bucket + " --s3-access-key wrong":               "403",
+		bucket + " --address s1.test --bind 127.0.0.1":  "an address such as s1.test",
+		strings.Replace(bucket, "http", "https", 1):     "TLS",
+		"http://127.0.0.1:" + m.freePort() + "/volumes": "connection refused",
+	} {
+		m.prints(2, line+" --volumes "+flags, "--volumes: can't use .*"+want)
+	}
+	m.prints(0, line+" --volumes "+bucket, "volumes +in "+bucket+".*joule rate set .*joule mint .*joule invite .*joule customer invite ")
+
+	m.start()
+	m.soonPrints("supplier create lab --key first", "lab")
+	invited, err := invitation.Parse(m.prints(0, "invite --supplier lab --registry 10.0.0.1:1 --registry 10.0.0.2:2,10.0.0.3:3", `ey\S{100,}`))
+	m.ok(err)
+	if got := fmt.Sprint(invited.Registries); got != "[10.0.0.1:1 10.0.0.2:2 10.0.0.3:3]" || "http://"+invited.Bucket != store.URL {
+		t.Errorf("the invitation has the registries %s and the bucket %s", got, invited.Bucket)
+	}
 }

@@ -140,7 +140,7 @@ func (m *Machine) examine() (provision.Config, error) {
 	}
 	for _, key := range []string{"data_dir", "name", "listen", "raft_addr", "bootstrap_expect", "tokens_file", "raft_ca_file"} {
 		if config.Has(key) {
-			return config, fmt.Errorf("%s sets %s: this machine is a server already", m.ConfigPath, key)
+			return config, fmt.Errorf("%s sets %s: this machine is a server already. Edit that file to change its settings", m.ConfigPath, key)
 		}
 	}
 	if _, err := os.Lstat(m.filesDir()); err == nil {

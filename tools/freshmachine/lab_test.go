@@ -14,6 +14,8 @@ import (
 // labBlock is a block of code with the machine that it is for, and perhaps a file's name.
 var labBlock = regexp.MustCompile("(?s)<!-- on: (\\w+)(?:, as (\\S+))? -->\n```\\w+\n(.*?)```")
 
+var serverInit = regexp.MustCompile(`joule server init .*\n.*`)
+
 // TestLabPage types docs/start/lab.md. Its network has no DNS server and no way to Docker Hub.
 func TestLabPage(t *testing.T) {
 	n := newNetwork(t)
@@ -35,6 +37,11 @@ func TestLabPage(t *testing.T) {
 		if file != "" {
 			testkit.WriteFile(t, m.root+"/root/"+file, text)
 			continue
+		}
+		if command := serverInit.FindString(text); command != "" {
+			m.run(install+"; install -m 600 /etc/hostname wrong.key", "")
+			m.run("! "+strings.Replace(command, "s3.key", "wrong.key", 1), "--volumes: can't use .*SignatureDoesNotMatch")
+			m.run("! "+strings.Replace(command, "/volumes", "/missing", 1), "--volumes: can't use .*NoSuchBucket")
 		}
 		said = m.run(text, ".*")
 		t.Log(said)

@@ -123,6 +123,9 @@ func initServer(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
+	if volumes.IsBucket() {
+		checkVolumesToo(m, volumes)
+	}
 	secret, token, err := in.Deps.NewToken(in.CLI.String("operator"), access.Operator, "")
 	if err != nil {
 		return frame.Invalidf("", "--operator: %v", err)
@@ -199,7 +202,7 @@ func addOptionalParts(f *output.Fields, m *serversetup.Machine, gateway *servers
 		f.Add("gateway", "none, which apps, maps and Python functions need: docs/guides/operator/gateways.md")
 	}
 	if m.VolumesURL != "" {
-		f.Add("volumes", "in %s; within a minute, `joule status` says whether the bucket works", m.VolumesURL)
+		f.Add("volumes", "in %s; `joule status` warns if the bucket fails the server's further checks", m.VolumesURL)
 	} else {
 		f.Add("volumes", "no bucket, which volumes and Python functions need: docs/guides/operator/volumes.md")
 	}
