@@ -1,11 +1,13 @@
 package failover_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/joulecloud/joule/driver/standby"
 	"github.com/joulecloud/joule/internal/virtualtime"
+	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -58,6 +60,31 @@ func TestM16_SlotsGoToThoseWhoRunThem(t *testing.T) {
 					}
 				}
 			})
+		})
+	}
+}
+
+func TestADrillWaitsForALeaderThatHasJustSeenARecovery(t *testing.T) {
+	for slot, want := range map[uint16]error{1: nil, 2: failover.ErrNoSlot} {
+		virtualtime.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1, 1, 3)
+			defer w.close()
+			w.setWAN(wan{roundTrip: 2 * time.Millisecond})
+			leader := w.servers[0]
+			if _, err := leader.Submit(t.Context(), ledger.Envelope{Key: "recovery", Command: &ledger.StartRecovery{Server: "s1"}}); err != nil {
+				t.Fatal(err)
+			}
+			leader.stop()
+			leader.start()
+			outcome := make(chan error, 1)
+			time.AfterFunc(time.Second, func() {
+				_, err := leader.controller.Load().Request(t.Context(), 1, slot, 0, ledger.MoveDrill)
+				outcome <- err
+			})
+			w.run(15*time.Second, false)
+			if err := <-outcome; !errors.Is(err, want) {
+				t.Errorf("a drill of slot %d: got %v, want %v", slot, err, want)
+			}
 		})
 	}
 }

@@ -23,6 +23,9 @@ var (
 	ErrNotTaken = errors.New("the standby didn't take over")
 )
 
+// errNotReconciled means that the leader has yet to look at the pool. After a recovery, it first waits for the hosts.
+var errNotReconciled = errors.New("the pool isn't reconciled yet")
+
 // moveWait bounds a requested move, not counting the time in which a fenced holder drains.
 const moveWait = 10 * time.Second
 
@@ -30,14 +33,22 @@ const moveWait = 10 * time.Second
 // until the new holder runs. why is ledger.MovePromoted or ledger.MoveDrill. A standby that
 // fails a drill is useless to its customer, so its lease is closed.
 func (c *Controller) Request(ctx context.Context, id ledger.PoolID, number uint16, to ledger.LeaseID, why ledger.MoveReason) (Move, error) {
-	deadline := time.Now().Add(moveWait)
+	tick := time.NewTicker(c.cfg.Tick)
+	defer tick.Stop()
 	at, epoch, err := c.requestMove(id, number, to, why)
+	for errors.Is(err, errNotReconciled) {
+		select {
+		case <-tick.C:
+			at, epoch, err = c.requestMove(id, number, to, why)
+		case <-ctx.Done():
+			err = ctx.Err()
+		}
+	}
 	if err != nil {
 		return Move{}, err
 	}
 	c.wake()
-	tick := time.NewTicker(c.cfg.Tick)
-	defer tick.Stop()
+	deadline := time.Now().Add(moveWait)
 	for {
 		moves := slices.DeleteFunc(c.Moves(id), func(m Move) bool { return m.Slot != number || m.Epoch <= epoch })
 		over := len(moves) > 1 // the slot has moved on again
@@ -102,6 +113,8 @@ func (c *Controller) requestMove(id ledger.PoolID, number uint16, to ledger.Leas
 			}
 		}
 		switch {
+		case at != 0 && c.slots[at] == nil && c.pools[id] != nil && c.pools[id].due.IsZero():
+			err = errNotReconciled
 		case at == 0 || c.slots[at] == nil:
 			err = fmt.Errorf("%w: %d", ErrNoSlot, number)
 		case pick(c.standbys(l, id, now), to) == nil:

@@ -60,6 +60,8 @@ type server struct {
 	witness atomic.Pointer[witness.Witness]
 	paused  moment // until when it does nothing
 	stop    func()
+
+	controller atomic.Pointer[failover.Controller]
 }
 
 func (w *world) now() ledger.Time { return ledger.Time(time.Now().UnixMilli()) }
@@ -127,6 +129,7 @@ func (s *server) start() {
 	if err != nil {
 		panic(err)
 	}
+	s.controller.Store(c)
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		awaitPhase(10*s.id + phaseLeader)
