@@ -189,7 +189,7 @@ test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
 # The packages below RACE_DIRS whose own code starts goroutines or synchronises them.
 RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim internal/virtualtime
 RACE_SOURCES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%))
-RACE_PACKAGES = $(call with_tests,./driver/hostd ./settlement/server ./settlement/daemon $(sort $(dir $(RACE_SOURCES))))
+RACE_PACKAGES = $(call with_tests,./settlement/internal/volumes ./driver/hostd ./settlement/server ./settlement/daemon $(sort $(dir $(RACE_SOURCES))))
 
 # Tests with real containers are left to `make test-packages`: they take minutes, mostly in other processes.
 # No more packages run at once than there are cores: starved Raft leaders lose their leases.

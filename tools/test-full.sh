@@ -82,7 +82,7 @@ step() {
 beside='' background=''
 trap 'kill -- ${beside:+-$beside} ${background:+-$background} 2>/dev/null' EXIT
 
-# begin_beside FUNCTION runs steps beside the following ones, until end_beside.
+# begin_beside FUNCTION runs steps that mostly wait beside the following ones, until end_beside.
 beside_log=build/test-full.beside.log
 begin_beside() {
 	set -m # gives them a process group, which the trap ends
@@ -102,15 +102,12 @@ end_beside() {
 
 # The slowest packages whose tests don't depend on real time.
 export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
-# Under the race detector, this package takes as long as all others. Its slowest tests run in virtual time.
-export volumes=settlement/internal/volumes simulated_volumes='^Test(Simulated|R1_|R3_|V3_)'
 
 part_checks() { step '4 minutes' -k fmt-check vet lint check-python check-terraform check-platforms apidiff; }
 
 part_computing() {
 	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
 	step '3 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS="$repeats"
-	step '5 minutes' race ONLY="$volumes" ARGS="-timeout 1h -run '$simulated_volumes'" RESULTS="$repeats"
 	if has_turn ledger-simulations; then
 		step '30 s' soak DAYS=3
 		step '10 s' soak DAYS=70 LEASES=50
@@ -126,28 +123,26 @@ part_computing() {
 part_packages() { step '5 minutes' test-packages EXCEPT="$computing"; }
 part_e2e() { step '30 minutes' test-e2e; }
 
-part_cashier() { if has_turn cashier; then step '2 minutes' test-cashier; fi; }
-
-part_suites() {
-	if has_turn terraform; then step '2 minutes' test-terraform; fi
-	if has_turn interop; then step '30 s' test-interop; fi
+distant_hosts() {
 	if has_turn pool-simulations; then
 		step '1 minute' demo-wan TIME=10s ARGS='-failovers 2 -failover-max 5s' # too short for its figures to mean anything
 	fi
-	step '10 s' bench-starts STARTS=1000 # too few for a figure
-	step '3 minutes' race ONLY="$volumes" ARGS="-skip '$simulated_volumes'" RESULTS="$repeats"
 }
 
-part_race() { step '5 minutes' race EXCEPT="$computing $volumes" RESULTS="$repeats"; }
+part_cashier() { if has_turn cashier; then step '2 minutes' test-cashier; fi; }
+
+part_suites() {
+	begin_beside distant_hosts
+	if has_turn terraform; then step '2 minutes' test-terraform; fi
+	if has_turn interop; then step '30 s' test-interop; fi
+	end_beside
+	step '10 s' bench-starts STARTS=1000 # too few for a figure
+}
+
+part_race() { step '6 minutes' race EXCEPT="$computing" RESULTS="$repeats"; }
 part_hostile() { step '5 minutes' test-hostile; }
 part_guest() { step '5 minutes' test-guest; }
 part_container() { step '3 minutes' test-unprivileged WHO=container RESULTS="$repeats"; } # .ci/run has the ordinary user
-
-# These steps keep one core busy. They run one after the other, because both write the Debian packages.
-joined_hosts() {
-	part_hostile
-	part_guest
-}
 
 # These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
 steps_in_background() {
@@ -170,16 +165,17 @@ all_parts() {
 	background=$!
 	part_packages
 	part_e2e
-	begin_beside joined_hosts
+	begin_beside part_hostile
 	part_container
 	part_cashier
+	end_beside
+	part_guest
 	printf '\n== waiting for the steps in the background\n'
 	wait $background || status=1
 	background=
 	cat $background_log
 
 	part_suites
-	end_beside
 	part_race
 }
 
