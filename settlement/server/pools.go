@@ -206,9 +206,25 @@ func (s *Server) MoveSlot(ctx context.Context, r *joulev1.MoveSlotRequest) (*jou
 	if s.cfg.Cluster == nil {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "this server moves no slots")
 	}
-	move, err := s.cfg.Cluster.Move(ctx, &joulev1.MoveRequest{Pool: p.Id, Slot: max(r.Slot, 1), ToLease: r.ToLease, Drill: r.Drill})
+	first, err := s.firstSlot(ctx, ledger.PoolID(p.Id))
+	if err != nil {
+		return nil, err
+	}
+	move, err := s.cfg.Cluster.Move(ctx, &joulev1.MoveRequest{Pool: p.Id, Slot: cmp.Or(r.Slot, first), ToLease: r.ToLease, Drill: r.Drill})
 	if err != nil {
 		return nil, err
 	}
 	return &joulev1.MoveSlotResponse{Move: move}, nil
+}
+
+// firstSlot returns the number of a pool's first slot. A pool that has shrunk may have no slot 1.
+func (s *Server) firstSlot(ctx context.Context, pool ledger.PoolID) (uint32, error) {
+	first := ledger.Slot{Number: 1}
+	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
+		if slots := l.SlotsOf(pool, nil); len(slots) > 0 {
+			first, _ = l.Slot(slots[0])
+		}
+		return nil
+	})
+	return uint32(first.Number), err
 }

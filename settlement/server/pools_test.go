@@ -11,9 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/leader"
 	"github.com/joulecloud/joule/settlement/leader/failover"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/services"
@@ -217,5 +219,43 @@ func TestFailedDrill(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatalf("got %v, want the slot back with lease L%d", r.Members, one.lease)
 		}
+	}
+}
+
+func TestADrillTakesTheFirstSlotOfAPoolThatHasShrunk(t *testing.T) {
+	f := start(t)
+	f.world()
+	for alloc, host := range map[string]string{"p1": "h1", "p2": "h2", "p3": "h1"} {
+		f.allocs.tasks[alloc] = &nomad.Task{Namespace: "acme", Job: "llm", Group: "serve", Name: "main", Host: host, MilliCores: 2000, MemoryMiB: 64, Slots: 2, Count: 3, Scaled: true}
+	}
+	first := f.openMember("h1", f.key, "p1")
+	holder := f.play("h2", f.other, "p2")
+	for i, command := range []ledger.Command{
+		&ledger.SizePool{Pool: 1, Slots: 1},
+		&ledger.CloseLease{Lease: ledger.LeaseID(first.LeaseId), Reason: ledger.CloseOperator},
+		&ledger.FreeSlot{Slot: 1, Epoch: 1},
+	} {
+		_, err := f.node.Submit(t.Context(), ledger.Envelope{Key: fmt.Sprint("shrink-", i), Command: command})
+		f.ok(err)
+	}
+	f.play("h1", f.key, "p3")
+	hasStandby := func() error {
+		pool := testkit.Must(f.api.GetPool(t.Context(), &joulev1.GetPoolRequest{Job: "llm"})).Pool
+		if pool.Ready != 1 {
+			return fmt.Errorf("got %v", pool)
+		}
+		return nil
+	}
+	for _, request := range []*joulev1.MoveSlotRequest{{Drill: true}, {ToLease: holder.lease}, {Slot: 2}} {
+		testkit.Eventually(t, time.Minute, "ready standby", hasStandby)
+		request.Job = "llm"
+		r, err := f.api.MoveSlot(t.Context(), request)
+		if err != nil || r.Move.Slot != 2 {
+			t.Fatalf("%v: got %v, %v, want a move of slot 2", request, r, err)
+		}
+	}
+	_, err := f.api.MoveSlot(t.Context(), &joulev1.MoveSlotRequest{Job: "llm", Slot: 1})
+	if err == nil || !strings.Contains(err.Error(), "no such slot") {
+		t.Errorf("slot 1: got %v", err)
 	}
 }

@@ -18,7 +18,7 @@ const hintPools = "`joule pool list` lists the pools"
 func poolCommand(b *frame.Builder) *cli.Command {
 	customer := &cli.StringFlag{Name: "customer", Usage: "only for the customer with this `NAME`"}
 	move := []cli.Flag{customer,
-		&cli.StringFlag{Name: "slot", Value: "1", Usage: "`NUMBER` of the slot"},
+		&cli.StringFlag{Name: "slot", Usage: "`NUMBER` of the slot (default: the first)"},
 		&cli.StringFlag{Name: "to", Usage: "`LEASE` of the standby to promote (default: the best standby)"},
 	}
 	return frame.Group("pool", "manage failover pools and their standbys",
@@ -166,10 +166,13 @@ func moveDuration(m *joulev1.SlotMove) string {
 	return fmt.Sprintf("%d ms", (m.GetRunsUs()-began)/1000)
 }
 
-func moveSlot(in *frame.Invocation, drill bool) error {
-	slot, err := frame.ParseUint("--slot", in.CLI.String("slot"), 1, 256)
-	if err != nil {
-		return err
+func moveSlot(in *frame.Invocation, drill bool) (err error) {
+	var slot uint64
+	if in.CLI.IsSet("slot") {
+		slot, err = frame.ParseUint("--slot", in.CLI.String("slot"), 1, 256)
+		if err != nil {
+			return err
+		}
 	}
 	req := &joulev1.MoveSlotRequest{Customer: in.CLI.String("customer"), Slot: uint32(slot), Drill: drill}
 	if to := in.CLI.String("to"); to != "" {

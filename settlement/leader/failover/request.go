@@ -107,13 +107,15 @@ func (c *Controller) requestMove(id ledger.PoolID, number uint16, to ledger.Leas
 	}
 	now := time.Now()
 	rerr := c.d.Node.ReadHere(func(l *ledger.Ledger) {
+		c.trackNewMembers(l) // the standby may have joined since the last tick
 		for _, s := range l.SlotsOf(id, nil) {
 			if row, _ := l.Slot(s); row.Number == number {
 				at, epoch = s, row.Epoch
 			}
 		}
+		awaitsReconciliation := c.pools[id] != nil && c.pools[id].due.IsZero()
 		switch {
-		case at != 0 && c.slots[at] == nil && c.pools[id] != nil && c.pools[id].due.IsZero():
+		case at != 0 && c.slots[at] == nil && awaitsReconciliation:
 			err = errNotReconciled
 		case at == 0 || c.slots[at] == nil:
 			err = fmt.Errorf("%w: %d", ErrNoSlot, number)
