@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -24,6 +25,7 @@ import (
 type newMachine struct {
 	*testing.T
 	dir, port, raftPort string
+	stdin               string
 }
 
 func (m *newMachine) ok(err error) {
@@ -55,6 +57,7 @@ func (m *newMachine) command(line string) *exec.Cmd {
 func (m *newMachine) prints(exit int, line, pattern string) string {
 	m.Helper()
 	cmd := m.command(line)
+	cmd.Stdin = strings.NewReader(m.stdin)
 	out, _ := cmd.CombinedOutput()
 	found := regexp.MustCompile("(?s)" + pattern).Find(out)
 	if cmd.ProcessState.ExitCode() != exit || found == nil {
@@ -167,16 +170,30 @@ func TestInitTakesABucketAndSaysWhatRemains(t *testing.T) {
 	m.ok(err)
 	store := httptest.NewServer(s3.Handler)
 	defer store.Close()
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Amz-Bucket-Region", "eu-central-1")
+		w.WriteHeader(http.StatusMovedPermanently)
+	}))
+	defer elsewhere.Close()
 	bucket := store.URL + "/volumes"
 	for flags, want := range map[string]string{
+		elsewhere.URL + "/volumes":                      `add --s3-region "eu-central-1"`,
 		bucket + " --s3-access-key wrong":               "403",
-		bucket + " --address s1.test --bind 127.0.0.1":  "an address such as s1.test",
+		bucket + " --address s1.test --bind 127.0.0.1":  "use a private IP address",
 		strings.Replace(bucket, "http", "https", 1):     "TLS",
 		"http://127.0.0.1:" + m.freePort() + "/volumes": "connection refused",
 	} {
 		m.prints(2, line+" --volumes "+flags, "--volumes: can't use .*"+want)
 	}
-	m.prints(0, line+" --volumes "+bucket, "volumes +in "+bucket+".*joule rate set .*joule mint .*joule invite .*joule customer invite ")
+
+	// A block that the operator has written is kept, so the flags can't correct it.
+	const block = "volumes {\n s3 {\n url = %q\n access_key = \"wrong\"\n secret_key_file = %q\n }\n}\n"
+	m.ok(os.WriteFile(m.dir+"/own.hcl", fmt.Appendf(nil, block, bucket, m.dir+"/s3.key"), 0o600))
+	m.prints(2, line+" --config own.hcl --volumes "+bucket+"-2", "own.hcl already has a volumes block")
+	m.prints(2, line+" --config own.hcl --volumes "+bucket, "403")
+
+	m.stdin = "secret\r\n" // a pipe can be read only once
+	m.prints(0, line+" --s3-secret-key-file /dev/stdin --backup-to "+store.URL+"/backups --volumes "+bucket, "volumes +in "+bucket+".*joule rate set .*joule mint .*joule invite .*joule customer invite ")
 
 	m.start()
 	m.soonPrints("supplier create lab --key first", "lab")

@@ -133,6 +133,9 @@ func (c Config) packWithout(keys []string) (*joulev1.ServerFiles, error) {
 	}
 	out := &joulev1.ServerFiles{Config: c.Bytes(), Files: map[string][]byte{}}
 	return out, eachFile(c.file.Body(), func(_ *hclwrite.Body, _, path string) (err error) {
+		if _, isRead := out.Files[path]; isRead { // it may be a pipe
+			return nil
+		}
 		out.Files[path], err = textfile.Read(path)
 		return err
 	})

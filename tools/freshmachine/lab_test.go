@@ -41,6 +41,7 @@ func TestLabPage(t *testing.T) {
 		if command := serverInit.FindString(text); command != "" {
 			m.run(install+"; install -m 600 /etc/hostname wrong.key", "")
 			m.run("! "+strings.Replace(command, "s3.key", "wrong.key", 1), "--volumes: can't use .*SignatureDoesNotMatch")
+			command = "cat s3.key | " + strings.Replace(command, "s3.key", "/dev/stdin", 1)
 			m.run("! "+strings.Replace(command, "/volumes", "/missing", 1), "--volumes: can't use .*NoSuchBucket")
 		}
 		said = m.run(text, ".*")

@@ -124,7 +124,7 @@ func initServer(in *frame.Invocation) error {
 		return err
 	}
 	if volumes.IsBucket() {
-		checkVolumesToo(m, volumes)
+		checkVolumesToo(m, volumes.To)
 	}
 	secret, token, err := in.Deps.NewToken(in.CLI.String("operator"), access.Operator, "")
 	if err != nil {
@@ -202,7 +202,7 @@ func addOptionalParts(f *output.Fields, m *serversetup.Machine, gateway *servers
 		f.Add("gateway", "none, which apps, maps and Python functions need: docs/guides/operator/gateways.md")
 	}
 	if m.VolumesURL != "" {
-		f.Add("volumes", "in %s; `joule status` warns if the bucket fails the server's further checks", m.VolumesURL)
+		f.Add("volumes", "in %s; `joule status` warns if the bucket doesn't work", m.VolumesURL)
 	} else {
 		f.Add("volumes", "no bucket, which volumes and Python functions need: docs/guides/operator/volumes.md")
 	}
