@@ -141,7 +141,13 @@ func (o *Options) Supervise(ctx context.Context, body func(dir string) error) er
 	if err := o.Prepare(); err != nil {
 		return err
 	}
-	err := o.Programs.Supervise(ctx, "joule-demo-", body)
+	err := o.Programs.Supervise(ctx, "joule-demo-", func(dir string) error {
+		err := body(dir)
+		if err != nil && errors.Is(ctx.Err(), context.Canceled) {
+			return errors.New("the demo was interrupted")
+		}
+		return err
+	})
 	return errors.Join(err, o.RecordOutput())
 }
 

@@ -104,6 +104,24 @@ func TestCrashedDemoLeavesNothing(t *testing.T) {
 	wantNothingLeft(t, tmp)
 }
 
+func TestInterruptedDemoSaysSo(t *testing.T) {
+	takePlace(t)
+	cmd, tmp := plainDemo(t, t.TempDir())
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	stdout, err := cmd.StdoutPipe()
+	succeed(t, err, cmd.Start())
+	for lines := bufio.NewScanner(stdout); lines.Scan(); {
+		if strings.Contains(lines.Text(), "no isolation") {
+			succeed(t, cmd.Process.Signal(os.Interrupt))
+		}
+	}
+	if err := cmd.Wait(); err == nil || stderr.String() != "joule: error: the demo was interrupted\n" {
+		t.Errorf("got %v: %s", err, &stderr)
+	}
+	wantNothingLeft(t, tmp)
+}
+
 // Each fault of a machine is named with its remedy before anything is built.
 func TestPreflight(t *testing.T) {
 	root, err := moduleRoot()
