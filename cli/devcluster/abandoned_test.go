@@ -3,6 +3,7 @@ package devcluster
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -110,5 +111,28 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 	}
 	if _, err := os.Stat(own); err != nil {
 		t.Errorf("our own was removed: %v", err)
+	}
+}
+
+func TestProcessesThatStartDuringACleanUpAreEndedToo(t *testing.T) {
+	dir := t.TempDir()
+	log := testkit.Must(os.Create(dir + "/log"))
+	r, w, err := os.Pipe()
+	testkit.NoError(t, err)
+	daemon := exec.Command("sh", "-c", "for i in $(seq 200); do sleep 600 & echo; done")
+	daemon.Stdout, daemon.Stderr = w, log
+	daemon.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
+	testkit.NoError(t, errors.Join(daemon.Start(), w.Close(), log.Close()))
+	t.Cleanup(func() {
+		_ = unix.Kill(-daemon.Process.Pid, unix.SIGKILL)
+		_ = daemon.Wait()
+		_ = r.Close()
+	})
+
+	testkit.Must(r.Read(make([]byte, 1)))
+	testkit.NoError(t, killBelow(dir))
+	testkit.NoError(t, r.SetReadDeadline(time.Now().Add(10*time.Second)))
+	if _, err := io.ReadAll(r); err != nil {
+		t.Errorf("a process still has the pipe open: %v", err)
 	}
 }

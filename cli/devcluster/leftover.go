@@ -15,6 +15,18 @@ import (
 // so they are ours: the log collector of an agent that was killed, a shim whose
 // hostd is gone.
 func killBelow(dir string) error {
+	// A process may start another during the search, as the plugin does when hostd is killed.
+	killed := map[int]bool{}
+	for {
+		before := len(killed)
+		if err := killNewBelow(dir, killed); err != nil || len(killed) == before {
+			return err
+		}
+	}
+}
+
+// killNewBelow kills the processes that use dir and aren't in killed, and adds them to it.
+func killNewBelow(dir string, killed map[int]bool) error {
 	var errs []error
 	procs, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil {
@@ -22,9 +34,10 @@ func killBelow(dir string) error {
 	}
 	for _, proc := range procs {
 		pid, err := strconv.Atoi(filepath.Base(proc))
-		if err != nil || pid == os.Getpid() || !uses(proc, dir) {
+		if err != nil || pid == os.Getpid() || killed[pid] || !uses(proc, dir) {
 			continue
 		}
+		killed[pid] = true
 		if err := syscall.Kill(pid, syscall.SIGKILL); err != nil && !errors.Is(err, syscall.ESRCH) {
 			errs = append(errs, fmt.Errorf("kill leftover process %d: %w", pid, err))
 		}
