@@ -169,6 +169,9 @@ func (u *Upload) send(e Entry, info fs.FileInfo) (_ Entry, err error) {
 	return e, err
 }
 
+// smallPackBytes is the size from which a pack gets all its memory at once.
+const smallPackBytes = 64 << 10
+
 func (u *Upload) addPiece(hash Hash, data []byte) error {
 	if !u.isMissing(Piece{Hash: hash, Size: uint32(len(data))}) {
 		return nil
@@ -181,8 +184,8 @@ func (u *Upload) addPiece(hash Hash, data []byte) error {
 			return err
 		}
 	}
-	if u.pack == nil {
-		u.pack = make([]byte, 0, PackBytesMax)
+	if len(u.pack)+len(data) > max(cap(u.pack), smallPackBytes) {
+		u.pack = append(make([]byte, 0, PackBytesMax), u.pack...)
 	}
 	u.stored[hash] = Range{Offset: uint32(len(u.pack)), Length: uint32(len(data))} // flush adds the pack
 	u.pack, u.packed = append(u.pack, data...), append(u.packed, hash)

@@ -202,3 +202,17 @@ func TestChangesAfterSendAheadAreCaptured(t *testing.T) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
+
+func TestOnlyALargePackGetsAllItsMemory(t *testing.T) {
+	c := &Copy{Dir: t.TempDir(), IsPlain: true}
+	upload := testkit.Must(c.BeginUpload(bytes.NewReader(UploadRequest(1, nil)), io.Discard))
+	small, large := []byte("small"), make([]byte, smallPackBytes)
+	testkit.NoError(t, upload.addPiece(Hash{1}, small))
+	if cap(upload.pack) > smallPackBytes {
+		t.Errorf("a small pack has room for %d bytes", cap(upload.pack))
+	}
+	testkit.NoError(t, upload.addPiece(Hash{2}, large))
+	if cap(upload.pack) != PackBytesMax || !bytes.Equal(upload.pack, slices.Concat(small, large)) {
+		t.Errorf("a large pack begins with %.8q, and has room for %d bytes", upload.pack, cap(upload.pack))
+	}
+}
