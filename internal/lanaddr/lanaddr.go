@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// NotPublic are the networks of IANA's special-purpose registries that may lead to something of the supplier's.
+// NotPublic are the special-purpose networks that may lead to something of the supplier's.
 // Neither a task nor a download for a task may reach them. Loopback isn't listed, since a task has its own.
 var NotPublic = []string{
 	"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "169.254.0.0/16", "172.16.0.0/12", "192.0.0.0/24", "192.168.0.0/16", "198.18.0.0/15",
