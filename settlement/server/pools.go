@@ -206,25 +206,31 @@ func (s *Server) MoveSlot(ctx context.Context, r *joulev1.MoveSlotRequest) (*jou
 	if s.cfg.Cluster == nil {
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "this server moves no slots")
 	}
-	first, err := s.firstSlot(ctx, ledger.PoolID(p.Id))
-	if err != nil {
-		return nil, err
+	slot := r.Slot
+	if slot == 0 {
+		slot, err = s.firstHeldSlot(ctx, ledger.PoolID(p.Id))
+		if err != nil {
+			return nil, err
+		}
 	}
-	move, err := s.cfg.Cluster.Move(ctx, &joulev1.MoveRequest{Pool: p.Id, Slot: cmp.Or(r.Slot, first), ToLease: r.ToLease, Drill: r.Drill})
+	move, err := s.cfg.Cluster.Move(ctx, &joulev1.MoveRequest{Pool: p.Id, Slot: slot, ToLease: r.ToLease, Drill: r.Drill})
 	if err != nil {
 		return nil, err
 	}
 	return &joulev1.MoveSlotResponse{Move: move}, nil
 }
 
-// firstSlot returns the number of a pool's first slot. A pool that has shrunk may have no slot 1.
-func (s *Server) firstSlot(ctx context.Context, pool ledger.PoolID) (uint32, error) {
-	first := ledger.Slot{Number: 1}
+// firstHeldSlot returns a slot's number, or 1 if no slot has a holder. A pool that has shrunk may have freed slot 1.
+func (s *Server) firstHeldSlot(ctx context.Context, pool ledger.PoolID) (uint32, error) {
+	number := uint32(1)
 	err := s.node.Read(ctx, func(l *ledger.Ledger) error {
-		if slots := l.SlotsOf(pool, nil); len(slots) > 0 {
-			first, _ = l.Slot(slots[0])
+		for _, id := range l.SlotsOf(pool, nil) {
+			if slot, _ := l.Slot(id); slot.Holder != 0 {
+				number = uint32(slot.Number)
+				break
+			}
 		}
 		return nil
 	})
-	return uint32(first.Number), err
+	return number, err
 }
