@@ -177,8 +177,8 @@ func TestInitTakesABucketAndSaysWhatRemains(t *testing.T) {
 	defer elsewhere.Close()
 	bucket := store.URL + "/volumes"
 	for flags, want := range map[string]string{
-		elsewhere.URL + "/volumes":                      `add --s3-region "eu-central-1"`,
-		bucket + " --s3-access-key wrong":               "403",
+		elsewhere.URL + "/volumes":                      `use --s3-region "eu-central-1"`,
+		bucket + " --s3-access-key wrong":               "answered 403",
 		bucket + " --address s1.test --bind 127.0.0.1":  "use a private IP address",
 		strings.Replace(bucket, "http", "https", 1):     "TLS",
 		"http://127.0.0.1:" + m.freePort() + "/volumes": "connection refused",
@@ -190,7 +190,7 @@ func TestInitTakesABucketAndSaysWhatRemains(t *testing.T) {
 	const block = "volumes {\n s3 {\n url = %q\n access_key = \"wrong\"\n secret_key_file = %q\n }\n}\n"
 	m.ok(os.WriteFile(m.dir+"/own.hcl", fmt.Appendf(nil, block, bucket, m.dir+"/s3.key"), 0o600))
 	m.prints(2, line+" --config own.hcl --volumes "+bucket+"-2", "own.hcl already has a volumes block")
-	m.prints(2, line+" --config own.hcl --volumes "+bucket, "403")
+	m.prints(2, line+" --config own.hcl --volumes "+bucket, "own.hcl already has a volumes block")
 
 	m.stdin = "secret\r\n" // a pipe can be read only once
 	m.prints(0, line+" --s3-secret-key-file /dev/stdin --backup-to "+store.URL+"/backups --volumes "+bucket, "volumes +in "+bucket+".*joule rate set .*joule mint .*joule invite .*joule customer invite ")

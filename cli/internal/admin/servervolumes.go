@@ -23,15 +23,15 @@ import (
 func checkVolumesToo(m *serversetup.Machine, bucketURL string) {
 	checkConfig := m.Check
 	m.Check = func(ctx context.Context, path string) error {
+		if own, err := provision.ReadConfig(m.ConfigPath); err == nil && own.HasBlock("volumes") {
+			return fmt.Errorf("--volumes: %s already has a volumes block: remove the block or the flag", m.ConfigPath)
+		}
 		if err := checkConfig(ctx, path); err != nil {
 			return err
 		}
 		config, err := provision.ReadConfig(path)
 		if err != nil {
 			return err
-		}
-		if kept := config.Get("volumes.s3.url"); kept != bucketURL {
-			return fmt.Errorf("--volumes: %s already has a volumes block, for %q: remove the block or the flag", m.ConfigPath, frame.Short(kept))
 		}
 		if err := tryBucket(ctx, config, m.Address); err != nil {
 			return fmt.Errorf("--volumes: can't use %q: %w", frame.Short(bucketURL), err)
@@ -65,7 +65,7 @@ func tryBucket(ctx context.Context, config provision.Config, serverAddress strin
 	defer cancel()
 	_, err = client.List(ctx, url.Values{"prefix": {prefix}, "max-keys": {"1"}})
 	if refusal, ok := errors.AsType[*bucket.Refusal](err); ok && refusal.IsElsewhere() {
-		return fmt.Errorf("it is in another region: add --s3-region %.64q", refusal.Region)
+		return fmt.Errorf("the bucket is in another region: use --s3-region %.64q", refusal.Region)
 	}
 	return err
 }
