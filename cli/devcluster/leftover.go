@@ -17,9 +17,11 @@ import (
 func killBelow(dir string) error {
 	// A process may start another during the search, as the plugin does when hostd is killed.
 	killed := map[int]bool{}
+	var err error
 	for {
 		before := len(killed)
-		if err := killNewBelow(dir, killed); err != nil || len(killed) == before {
+		err = errors.Join(err, killNewBelow(dir, killed))
+		if len(killed) == before {
 			return err
 		}
 	}

@@ -169,7 +169,7 @@ func (u *Upload) send(e Entry, info fs.FileInfo) (_ Entry, err error) {
 	return e, err
 }
 
-// smallPackBytes is the size from which a pack gets all its memory at once.
+// smallPackBytes is the size above which a pack gets all its memory at once.
 const smallPackBytes = 64 << 10
 
 func (u *Upload) addPiece(hash Hash, data []byte) error {
