@@ -142,6 +142,12 @@ func (s *siege) freezesAStandby() {
 	s.stopAll()
 }
 
+// pauseTheClient stops the Nomad client now and then, until it ends. An emulated CPU may need over 30 s to fill
+// the client's memory, and without pauses the guard would then kill the client for its computing.
+const pauseTheClient = `client=$(pgrep -f '^[^ ]*nomad agent'); echo $client
+while sleep 10 && kill -STOP $client; do sleep 2; kill -CONT $client; done </dev/null >/dev/null 2>&1 &
+true`
+
 // guardsTheClient tries a link to the supplier's files, and a template that would exhaust the Nomad client's memory.
 func (s *siege) guardsTheClient() {
 	c := s.asCustomer()
@@ -154,7 +160,8 @@ func (s *siege) guardsTheClient() {
 	if said, _ := s.server.try(read + "far"); strings.Contains(said, markerText) {
 		s.Error("the job has read the marker")
 	}
-	s.submit(c, fromSource("memory", growingTemplate))
+	s.host.run(pauseTheClient, `\d`)
+	s.submit(c, fromSource("memory", `{{ sprig_repeat 2000000000 "a" }}`))
 	s.server.run(string(c)+"alloc status "+s.awaitAlloc("memory", "failed"), "Stopped by the host: its Nomad client [^\n]*of memory")
 	s.host.run("pgrep -x sleep", `\d`)
 }
