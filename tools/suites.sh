@@ -10,7 +10,7 @@ its_package tools/cashiertorture
 suite terraform 1 terraform
 its_package terraform/e2e
 
-suite interop 2 tools/internal/interop tools/interop settlement/gateway settlement/tunnel driver/relay
+suite interop 2 tools/internal/interop tools/interop settlement/gateway settlement/tunnel settlement/internal/mux driver/relay
 its_package tools/internal/interop
 
 suite llama 2 cli/e2e/llama_test.go cli/e2e/testdata/tinymodel.py jobs/model.nomad.hcl internal/model driver/image/model.go

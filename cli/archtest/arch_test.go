@@ -98,7 +98,8 @@ var table = map[string]rule{
 	"settlement/internal/reliability": {ours: []string{"settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad", "settlement/services"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/front": {ours: []string{"settlement/nomad", "settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api", "github.com/zclconf/go-cty"}},
-	"settlement/internal/hostfront": {ours: []string{"internal/challenge", "keepalive", "settlement/internal/admission", "settlement/ledger", "settlement/money", "settlement/nomad"},
+	"settlement/internal/mux": {theirs: []string{"github.com/hashicorp/yamux"}},
+	"settlement/internal/hostfront": {ours: []string{"internal/challenge", "keepalive", "settlement/internal/admission", "settlement/internal/mux", "settlement/ledger", "settlement/money", "settlement/nomad"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/nomad/api", "github.com/hashicorp/yamux", "golang.org/x/time/rate"}},
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -135,7 +136,7 @@ var table = map[string]rule{
 	"settlement/provision": {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/textfile", "settlement/tlsca"}, theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"cli/serversetup":      {ours: []string{apis[0], "settlement/access", "settlement/client", "settlement/provision", "settlement/textfile", "settlement/tlsca"}},
 	"settlement/loopback":  {theirs: []string{"golang.org/x/sys/unix"}},
-	"settlement/tunnel":    {ours: []string{"internal/pending", "keepalive"}, theirs: []string{"github.com/hashicorp/yamux"}},
+	"settlement/tunnel":    {ours: []string{"internal/pending", "keepalive", "settlement/internal/mux"}, theirs: []string{"github.com/hashicorp/yamux"}},
 	"settlement/cluster": {
 		ours:   append([]string{"raftstore", "settlement/backup", "settlement/leader/capacity", "settlement/leader/failover", "settlement/journal", "settlement/ledger", "settlement/node", "settlement/refusal", "settlement/witness"}, apis...),
 		theirs: []string{"connectrpc.com/connect"}},

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/yamux"
 
 	"github.com/joulecloud/joule/keepalive"
+	"github.com/joulecloud/joule/settlement/internal/mux"
 )
 
 const (
@@ -39,15 +40,15 @@ func carrierConfig(closeWait time.Duration) *yamux.Config {
 
 // conn is a yamux stream with aborts and an adaptive receive window.
 type conn struct {
-	*yamux.Stream
-	session  *yamux.Session
+	*mux.Stream
+	session  *mux.Session
 	wire     *framed
 	ackReset sync.Once // acknowledges the other end's abort once
 	closed   sync.Once
 	window   window
 }
 
-func newConn(s *yamux.Stream, session *yamux.Session, wire *framed) *conn {
+func newConn(s *mux.Stream, session *mux.Session, wire *framed) *conn {
 	return &conn{Stream: s, session: session, wire: wire, window: window{size: windowFirst, granted: windowFirst}}
 }
 

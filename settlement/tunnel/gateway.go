@@ -14,9 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/yamux"
-
 	"github.com/joulecloud/joule/internal/pending"
+	"github.com/joulecloud/joule/settlement/internal/mux"
 )
 
 // uplinksMax bounds one host's connections. Each relay has two, a replaced relay lives on
@@ -127,7 +126,7 @@ func (g *Gateway) handshake(c *tls.Conn) (*uplink, ed25519.PublicKey, error) {
 	}
 	_ = c.SetDeadline(time.Time{})
 	wire := newFramed(c, newBudget(connectionBudget, g.windows))
-	session, err := yamux.Client(wire, carrierConfig(gatewayCloseWait))
+	session, err := mux.Client(wire, carrierConfig(gatewayCloseWait))
 	if err != nil {
 		return nil, nil, errors.Join(err, wire.Close())
 	}
@@ -244,7 +243,7 @@ func (h Host) OpenFor(ctx context.Context, header Header) (net.Conn, error) {
 
 // uplink is the gateway's end of one connection from a host.
 type uplink struct {
-	session *yamux.Session
+	session *mux.Session
 	wire    *framed
 	opening chan struct{} // bounds the streams that wait for the host's answer
 	doubted atomic.Bool   // closeIfDead is running

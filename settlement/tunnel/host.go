@@ -9,9 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/yamux"
-
 	"github.com/joulecloud/joule/keepalive"
+	"github.com/joulecloud/joule/settlement/internal/mux"
 )
 
 const (
@@ -25,7 +24,7 @@ const (
 
 // Uplink is a host's connection to a gateway. It is safe for concurrent use.
 type Uplink struct {
-	session  *yamux.Session
+	session  *mux.Session
 	wire     *framed
 	incoming chan incoming
 	done     sync.WaitGroup
@@ -97,7 +96,7 @@ func newUplink(ctx context.Context, raw net.Conn, cfg *tls.Config) (*Uplink, err
 		return nil, err
 	}
 	wire := newFramed(c, newBudget(connectionBudget, nil))
-	session, err := yamux.Server(wire, carrierConfig(hostCloseWait))
+	session, err := mux.Server(wire, carrierConfig(hostCloseWait))
 	if err != nil {
 		_ = wire.Close()
 		return nil, err

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/yamux"
+	"github.com/joulecloud/joule/settlement/internal/mux"
 )
 
 const (
@@ -89,7 +89,7 @@ func (l *Link) serveHost(conn net.Conn) error {
 	if err := expectMode(conn, modeMultiplex); err != nil {
 		return err
 	}
-	session, err := yamux.Server(&frameJoiner{Conn: conn}, yamuxConfig())
+	session, err := mux.Server(&frameJoiner{Conn: conn}, yamuxConfig())
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (l *Link) serveHost(conn net.Conn) error {
 	l.spawn(func() error { return l.serveNomad(session) })
 	var streams atomic.Int32
 	for {
-		conn, err := session.Accept()
+		conn, err := session.AcceptStream()
 		if err != nil {
 			return err
 		}
@@ -113,13 +113,13 @@ func (l *Link) serveHost(conn net.Conn) error {
 }
 
 // serveNomad passes on the streams that Nomad opens, for logs, files, statistics and exec. It doesn't read them.
-func (l *Link) serveNomad(host *yamux.Session) error {
+func (l *Link) serveNomad(host *mux.Session) error {
 	for {
-		fromNomad, err := l.nomad.session.Accept()
+		fromNomad, err := l.nomad.session.AcceptStream()
 		if err != nil {
 			return fmt.Errorf("the connection to Nomad has ended: %w", err)
 		}
-		toHost, err := host.Open()
+		toHost, err := host.OpenStream()
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/joulecloud/joule/keepalive"
+	"github.com/joulecloud/joule/settlement/internal/mux"
 )
 
 // The first byte of a connection or stream says what follows. See helper/pool in Nomad's source.
@@ -137,7 +138,7 @@ func greet(conn net.Conn, settings Settings) (*upstream, error) {
 	// A frozen Nomad server's kernel still answers probes. Its hosts must move to another.
 	config := yamuxConfig()
 	config.EnableKeepAlive, config.KeepAliveInterval, config.ConnectionWriteTimeout = true, time.Minute, 30*time.Second
-	session, err := yamux.Client(&frameJoiner{Conn: conn}, config)
+	session, err := mux.Client(&frameJoiner{Conn: conn}, config)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +180,7 @@ func (c *frameJoiner) Write(b []byte) (int, error) {
 // upstream is a connection to a Nomad server. Each link has its own, because Nomad reaches a node through
 // the connection on which that node has called.
 type upstream struct {
-	session *yamux.Session
+	session *mux.Session
 	region  string
 	idle    chan *stream
 }
@@ -289,7 +290,7 @@ func (u *upstream) takeStream() (*stream, error) {
 		return s, nil
 	default:
 	}
-	conn, err := u.session.Open()
+	conn, err := u.session.OpenStream()
 	if err != nil {
 		return nil, err
 	}
