@@ -102,12 +102,14 @@ end_beside() {
 
 # The slowest packages whose tests don't depend on real time.
 export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
+# The volumes' short tests start no real store, and compute for five minutes under the race detector.
+export racing_in_background="$computing settlement/internal/volumes"
 
 part_checks() { step '4 minutes' -k fmt-check vet lint check-python check-terraform check-platforms apidiff; }
 
 part_computing() {
 	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
-	step '3 minutes' race ONLY="$computing" ARGS='-timeout 1h' RESULTS="$repeats"
+	step '7 minutes' race ONLY="$racing_in_background" ARGS='-timeout 1h' RESULTS="$repeats"
 	if has_turn ledger-simulations; then
 		step '30 s' soak DAYS=3
 		step '10 s' soak DAYS=70 LEASES=50
@@ -139,7 +141,7 @@ part_suites() {
 	step '10 s' bench-starts STARTS=1000 # too few for a figure
 }
 
-part_race() { step '6 minutes' race EXCEPT="$computing" RESULTS="$repeats"; }
+part_race() { step '4 minutes' race EXCEPT="$racing_in_background" RESULTS="$repeats"; }
 part_hostile() { step '5 minutes' test-hostile; }
 part_guest() { step '5 minutes' test-guest; }
 part_container() { step '3 minutes' test-unprivileged WHO=container RESULTS="$repeats"; } # .ci/run has the ordinary user
