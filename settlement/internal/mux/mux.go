@@ -16,9 +16,9 @@ import (
 	"github.com/hashicorp/yamux"
 )
 
-// Session is a yamux session. Get its streams from OpenStream and AcceptStream.
+// Session is a yamux session.
 type Session struct {
-	*yamux.Session
+	inner *yamux.Session
 
 	mu     sync.Mutex
 	calls  map[*yamux.Stream]int // the reads and writes that are in progress
@@ -41,7 +41,7 @@ func start(side func(io.ReadWriteCloser, *yamux.Config) (*yamux.Session, error),
 	if err != nil {
 		return nil, err
 	}
-	s.Session = session
+	s.inner = session
 	return s, nil
 }
 
@@ -60,6 +60,9 @@ func (c watchedConn) Read(b []byte) (int, error) {
 }
 
 func (c watchedConn) Write(b []byte) (int, error) {
+	if c.session.IsClosed() { // an interrupted caller closes its stream, which would make half an answer look whole
+		return 0, yamux.ErrSessionShutdown
+	}
 	n, err := c.Conn.Write(b)
 	if err != nil {
 		c.session.interruptCalls()
@@ -76,8 +79,20 @@ func (c watchedConn) Close() error {
 // Close ends the session and its streams.
 func (s *Session) Close() error {
 	s.interruptCalls()
-	return s.Session.Close()
+	return s.inner.Close()
 }
+
+// CloseChan is closed when the session ends.
+func (s *Session) CloseChan() <-chan struct{} { return s.inner.CloseChan() }
+
+// NumStreams counts the open streams.
+func (s *Session) NumStreams() int { return s.inner.NumStreams() }
+
+// GoAway tells the other side to open no more streams.
+func (s *Session) GoAway() error { return s.inner.GoAway() }
+
+// Ping measures a round trip.
+func (s *Session) Ping() (time.Duration, error) { return s.inner.Ping() }
 
 // IsClosed reports whether the session has closed, or is about to.
 func (s *Session) IsClosed() bool {
@@ -117,7 +132,7 @@ func (s *Session) endCall(stream *yamux.Stream) {
 
 // OpenStream opens a stream to the other side.
 func (s *Session) OpenStream() (*Stream, error) {
-	stream, err := s.Session.OpenStream()
+	stream, err := s.inner.OpenStream()
 	if err != nil {
 		return nil, err
 	}
@@ -126,7 +141,7 @@ func (s *Session) OpenStream() (*Stream, error) {
 
 // AcceptStream waits for a stream that the other side has opened.
 func (s *Session) AcceptStream() (*Stream, error) {
-	stream, err := s.Session.AcceptStream()
+	stream, err := s.inner.AcceptStream()
 	if err != nil {
 		return nil, err
 	}
@@ -143,6 +158,9 @@ func (s *Stream) Read(b []byte) (int, error) {
 	s.session.beginCall(s.Stream)
 	defer s.session.endCall(s.Stream)
 	n, err := s.Stream.Read(b)
+	if s.wasInterrupted(err) { // yamux may have chosen the deadline over data that had just arrived
+		n, err = s.Stream.Read(b)
+	}
 	if s.wasInterrupted(err) {
 		return n, io.EOF
 	}

@@ -80,7 +80,7 @@ func TestCallsEndBeforeTheConnectionHasClosed(t *testing.T) {
 	for name, end := range map[string]func(pair) error{
 		"this side closes": func(p pair) error { return p.session.Close() },
 		"the peer closes":  func(p pair) error { return p.peer.Close() },
-		"yamux gives up":   func(p pair) error { return p.session.Session.Close() },
+		"yamux gives up":   func(p pair) error { return p.session.inner.Close() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t)
@@ -133,6 +133,20 @@ func TestReceivedDataOutlastsTheSession(t *testing.T) {
 	<-p.session.CloseChan()
 	if got := testkit.Must(io.ReadAll(stream)); string(got) != "last words" {
 		t.Errorf("got %q", got)
+	}
+}
+
+// A caller closes its stream when a read fails. The peer must not take that for the end of a whole answer.
+func TestAnInterruptedStreamSendsNoCleanEnd(t *testing.T) {
+	p := newPair(t)
+	stream := testkit.Must(p.session.OpenStream())
+	atPeer := testkit.Must(p.peer.AcceptStream())
+	p.session.interruptCalls()
+	_ = stream.Close()      // returns once its frame is sent, or refused
+	_, _ = p.session.Ping() // returns once the peer has handled all earlier frames, or fails
+	testkit.NoError(t, atPeer.SetReadDeadline(time.Now()))
+	if err := readByte(atPeer); !errors.Is(err, yamux.ErrTimeout) {
+		t.Errorf("the peer's read returned %v, want it to wait", err)
 	}
 }
 
