@@ -18,7 +18,7 @@ const hintPools = "`joule pool list` lists the pools"
 func poolCommand(b *frame.Builder) *cli.Command {
 	customer := &cli.StringFlag{Name: "customer", Usage: "only for the customer with this `NAME`"}
 	move := []cli.Flag{customer,
-		&cli.StringFlag{Name: "slot", Usage: "`NUMBER` of the slot (default: the first)"},
+		&cli.StringFlag{Name: "slot", Usage: "`NUMBER` of the slot (default: the first that has a holder)"},
 		&cli.StringFlag{Name: "to", Usage: "`LEASE` of the standby to promote (default: the best standby)"},
 	}
 	return frame.Group("pool", "manage failover pools and their standbys",
