@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
 // Handler proxies users' requests to services.
@@ -64,6 +66,9 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if v := recover(); v != nil {
 			if v != http.ErrAbortHandler {
 				h.panics.report(v)
+			}
+			if !r.ProtoAtLeast(1, 1) {
+				resetConnection(w)
 			}
 			panic(http.ErrAbortHandler) // the server breaks this answer off
 		}
@@ -192,6 +197,13 @@ func (h *Handler) admit(addr netip.Addr) (end func(), ok bool) {
 			delete(h.clients, from)
 		}
 	}, true
+}
+
+// resetConnection tells a client of HTTP/1.0 that its answer is cut off. It would take a plain close for the answer's end.
+func resetConnection(w http.ResponseWriter) {
+	if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+		tunnel.Reset(conn)
+	}
 }
 
 // annotateResponse adds the gateway's headers to a task's response: which task answered,

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -248,6 +250,40 @@ func TestAnswerWithoutLength(t *testing.T) {
 		}
 		if got := do(c, request(t.Context(), "GET", base, "/dies", nil)); got.err == nil || got.body != "words" {
 			t.Errorf("%s: a task that died: got %+v", v, got)
+		}
+	}
+}
+
+// For a client of HTTP/1.0, the connection's end is the answer's end. Only a reset tells it that a part is missing.
+func TestAnOldClientLearnsOfACutAnswer(t *testing.T) {
+	f := one(t, func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.WriteString(w, "words")
+		w.(http.Flusher).Flush()
+		if r.URL.Path == "/dies" {
+			panic(http.ErrAbortHandler)
+		}
+	})
+	trusted := f.secure.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs
+	for name, dial := range map[string]func() (net.Conn, error){
+		"plain": func() (net.Conn, error) { return net.Dial("tcp", f.users.Listener.Addr().String()) },
+		"TLS": func() (net.Conn, error) {
+			return tls.Dial("tcp", f.secure.Listener.Addr().String(), &tls.Config{RootCAs: trusted})
+		},
+	} {
+		get := func(path, headers string) (string, error) {
+			c := testkit.Must(dial())
+			defer func() { _ = c.Close() }()
+			testkit.Must(fmt.Fprintf(c, "GET %s HTTP/1.0\r\nHost: %s\r\n%s\r\n", path, address, headers))
+			got, err := io.ReadAll(c)
+			return string(got), err
+		}
+		for _, headers := range []string{"", "Connection: keep-alive\r\n"} {
+			if got, err := get("/ends", headers); err != nil || !strings.HasSuffix(got, "words") {
+				t.Errorf("%s %q: a whole answer: got %q, %v", name, headers, got, err)
+			}
+			if got, err := get("/dies", headers); err == nil {
+				t.Errorf("%s %q: a cut answer looks whole: %q", name, headers, got)
+			}
 		}
 	}
 }
