@@ -1,10 +1,12 @@
 package mux
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -121,6 +123,56 @@ func TestABrokenConnectionInterruptsCallsAtOnce(t *testing.T) {
 		if err == nil || !conn.session.IsClosed() {
 			t.Errorf("a %s returned %v, and the calls weren't interrupted", name, err)
 		}
+	}
+}
+
+// awaitCallOf waits until a goroutine is inside a method. A test that holds the session's lock keeps it there.
+func awaitCallOf(t *testing.T, method string) {
+	t.Helper()
+	stacks := make([]byte, 1<<20)
+	testkit.Until(t, 10*time.Second, "a call of "+method, func() bool {
+		n := runtime.Stack(stacks, true)
+		return bytes.Contains(stacks[:n], []byte(")."+method+"("))
+	})
+}
+
+// Blocked calls spin from the moment that yamux closes, so Close must set their deadlines first.
+func TestCloseInterruptsCallsBeforeYamuxCloses(t *testing.T) {
+	session := newPair(t).session
+	session.mu.Lock()
+	defer session.mu.Unlock()
+	inBackground(session.Close)
+	awaitCallOf(t, "interruptCalls")
+	if session.inner.IsClosed() {
+		t.Error("yamux has closed before the calls were interrupted")
+	}
+}
+
+func TestDataThatArrivesWithTheInterruptionIsRead(t *testing.T) {
+	p := newPair(t)
+	sender := testkit.Must(p.peer.OpenStream())
+	stream := testkit.Must(p.session.AcceptStream())
+	var got []byte
+	read := inBackground(func() (err error) {
+		got, err = io.ReadAll(stream)
+		return err
+	})
+	testkit.Until(t, 10*time.Second, "the read", func() bool { return p.session.callsInProgress() == 1 })
+
+	// This does what interruptCalls does, but data arrives after yamux has returned the timeout.
+	func() {
+		p.session.mu.Lock()
+		defer p.session.mu.Unlock()
+		p.session.closed = true
+		testkit.NoError(t, stream.SetDeadline(longAgo))
+		awaitCallOf(t, "wasInterrupted")
+		testkit.Must(sender.Write([]byte("last words")))
+		testkit.NoError(t, p.peer.GoAway()) // the pipe takes this frame only once the data is in the stream's buffer
+	}()
+
+	wantError(t, "the read", read, nil)
+	if string(got) != "last words" {
+		t.Errorf("got %q", got)
 	}
 }
 
