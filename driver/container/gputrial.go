@@ -31,23 +31,20 @@ const (
 var baseLibraries = []string{"libc.so.6", "libdl.so.2", "libm.so.6", "libpthread.so.0", "libresolv.so.2", "librt.so.1", "libgcc_s.so.1", "libstdc++.so.6"}
 
 // TryCUDA has the GPU probe run a kernel on a card, in a container like that of a task with an image. The container
-// has only baseLibraries, so CUDA's libraries and devices must come from the CDI spec. One call may run at a time.
+// has only baseLibraries, so CUDA's libraries and devices must come from the CDI spec.
 func (r *Runner) TryCUDA(ctx context.Context, probe, uuid string) (_ *gpu.CUDAStart, err error) {
+	r.trialMu.Lock()
+	defer r.trialMu.Unlock()
 	runtime, err := r.choose(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	host, err := cgroup.Detect(cgroup.DefaultRoot)
+	group, err := r.trialGroup()
 	if err != nil {
 		return nil, err
 	}
-	id := "gpu-trial-" + hostapi.ContainerID(r.cfg.DataDir)[:12]
-	group, err := host.Group(id)
-	if err != nil {
-		return nil, err
-	}
-	dir := filepath.Join(r.cfg.RunDir(), "gpu-trial")
-	if err := removeTrial(ctx, dir, group); err != nil { // a killed hostd may have left one
+	dir := r.trialDir()
+	if err := removeTrial(ctx, dir, group); err != nil { // sweepTrial may have failed, or not run yet
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, removeTrial(ctx, dir, group)) }()
@@ -74,7 +71,35 @@ func (r *Runner) TryCUDA(ctx context.Context, probe, uuid string) (_ *gpu.CUDASt
 		return nil, err
 	}
 	return runTrial(ctx, oci.NewRunc(runtime.Path, filepath.Join(dir, "state")), group, oci.CreateOptions{
-		ID: id, Bundle: bundle, PidFile: filepath.Join(dir, "pid"), LogFile: filepath.Join(dir, "log")})
+		ID: r.trialID(), Bundle: bundle, PidFile: filepath.Join(dir, "pid"), LogFile: filepath.Join(dir, "log")})
+}
+
+func (r *Runner) trialID() string { return "gpu-trial-" + hostapi.ContainerID(r.cfg.DataDir)[:12] }
+
+func (r *Runner) trialDir() string { return filepath.Join(r.cfg.RunDir(), "gpu-trial") }
+
+func (r *Runner) trialGroup() (*cgroup.Group, error) {
+	host, err := cgroup.Detect(cgroup.DefaultRoot)
+	if err != nil {
+		return nil, err
+	}
+	return host.Group(r.trialID())
+}
+
+// sweepTrial removes the trial that a killed hostd has left. Its process may still hold the card.
+func (r *Runner) sweepTrial() {
+	r.trialMu.Lock()
+	defer r.trialMu.Unlock()
+	if _, err := os.Lstat(r.trialDir()); errors.Is(err, os.ErrNotExist) {
+		return
+	}
+	group, err := r.trialGroup()
+	if err == nil {
+		err = removeTrial(context.Background(), r.trialDir(), group)
+	}
+	if err != nil {
+		r.logger().Error("the GPU trial of an earlier hostd can't be removed", "error", err)
+	}
 }
 
 // trialMounts returns the probe, its dynamic loader, and the base libraries that lie beside that loader.

@@ -86,6 +86,7 @@ type Runner struct {
 	networks *netwatch.Watcher
 
 	evicting atomic.Bool // see keepRoom
+	trialMu  sync.Mutex  // all GPU trials use the same directory and cgroup
 
 	mu    sync.Mutex
 	has   func(containerID string) bool // see Sweep
@@ -125,13 +126,14 @@ func (r *Runner) logger() *slog.Logger {
 	return r.log
 }
 
-// Sweep removes the leftovers of containers for which has returns false. All running tasks
+// Sweep removes the leftovers of a GPU trial, and of containers for which has returns false. All running tasks
 // are known by now, so it also reinstalls every group's fence.
 func (r *Runner) Sweep(has func(string) bool) error {
 	r.mu.Lock()
 	r.has = has
 	r.mu.Unlock()
 	r.groups.installMatching(func(*netGroup) bool { return true })
+	r.sweeps.Go(r.sweepTrial) // a process that hangs in NVIDIA's driver must not delay hostd's start
 	if s := r.images(); s != nil {
 		return s.Sweep(has)
 	}

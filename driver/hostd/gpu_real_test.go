@@ -33,7 +33,27 @@ func (r *realRig) withGPUs(cfg GPUConfig) {
 	}
 	r.kill()
 	r.launch()
+	r.t.Cleanup(func() {
+		r.terminate() // a killed hostd would leave the trial that it is running
+		if r.hasTrial() {
+			r.t.Error("hostd has left a trial")
+		}
+	})
 	r.listed()
+}
+
+// terminate ends the child as systemd does.
+func (r *realRig) terminate() {
+	if r.child != nil {
+		_ = r.child.Process.Signal(unix.SIGTERM) // it may have ended
+		_ = r.child.Wait()                       // its exit code is always 1
+		r.child = nil
+	}
+}
+
+func (r *realRig) hasTrial() bool {
+	_, err := os.Lstat(filepath.Join(r.runDir(), "gpu-trial"))
+	return err == nil
 }
 
 // A task under runc gets its GPU by CDI and no other, and is billed for it

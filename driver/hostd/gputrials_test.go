@@ -13,10 +13,12 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/gpu/nvmlstub"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
@@ -149,4 +151,41 @@ func TestRealCardIsSoldOnlyAfterCUDAHasRun(t *testing.T) {
 	if info := r.gpuInfo(); !strings.Contains(info.Devices[0].Withheld, "nvidia-fabricmanager") || len(info.Problems) != 1 {
 		t.Errorf("after a restart: got %+v", info)
 	}
+}
+
+// newHangingTrial returns a hostd whose trial of its only card hangs, and the trial's cgroup.
+func newHangingTrial(t *testing.T) (*realRig, *nvmlstub.Stub, *cgroup.Group) {
+	r := newImageRig(t, "")
+	stub := nvmlstub.Build(t, false)
+	stub.Set("driver 550.54.15", "cuda 12040", "gpu GPU-a NVIDIA H100", "hang cuInit")
+	r.withGPUs(gpuConfig(t, stub, "GPU-a"))
+	r.await("the trial's process", func() bool {
+		_, err := os.Stat(filepath.Join(r.runDir(), "gpu-trial", "pid"))
+		return err == nil
+	})
+	return r.realRig, stub, testkit.Must(r.host.Group("gpu-trial-" + filepath.Base(r.runDir())))
+}
+
+func TestRealTrialEndsWithHostd(t *testing.T) {
+	r, _, group := newHangingTrial(t)
+	watch := testkit.StartStopwatch(t)
+	r.terminate()
+	if watch.Elapsed() > trialLimit/2 {
+		t.Error("hostd has waited for the trial's time limit")
+	}
+	if r.hasTrial() || group.Exists() {
+		t.Errorf("the trial's directory is left: %v, and its cgroup: %v", r.hasTrial(), group.Exists())
+	}
+}
+
+// The next hostd finds no card, so it has no trial of its own that would replace the old one.
+func TestRealTrialOfAKilledHostdIsRemoved(t *testing.T) {
+	r, stub, group := newHangingTrial(t)
+	r.kill()
+	if !r.hasTrial() || !group.Exists() {
+		t.Fatal("set-up: the killed hostd has left no trial")
+	}
+	stub.Set("driver 550.54.15")
+	r.launch()
+	r.await("the trial's removal", func() bool { return !r.hasTrial() && !group.Exists() })
 }
