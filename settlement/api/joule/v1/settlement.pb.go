@@ -4255,7 +4255,7 @@ type MoveSlotRequest struct {
 	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
 	Job           string                 `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
 	Group         string                 `protobuf:"bytes,3,opt,name=group,proto3" json:"group,omitempty"`
-	Slot          uint32                 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`                      // 0: the first
+	Slot          uint32                 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`                      // 0: the first that has a holder
 	ToLease       uint64                 `protobuf:"varint,5,opt,name=to_lease,json=toLease,proto3" json:"to_lease,omitempty"` // 0: the best standby
 	Drill         bool                   `protobuf:"varint,6,opt,name=drill,proto3" json:"drill,omitempty"`                    // it is a rehearsal
 	unknownFields protoimpl.UnknownFields
