@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/joulecloud/joule/driver/batchinit"
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 )
 
 // attempt moves the input, output and files of one allocation. A run has another attempt when
@@ -43,7 +43,7 @@ func (f *follower) startAttempt(ctx context.Context, alloc string) *attempt {
 func (a *attempt) finish() error {
 	a.collectFiles()
 	if err := errors.Join(a.logsErr, a.filesErr); err != nil {
-		return &Error{runjudge.ExitIncomplete, err}
+		return &Error{exitcode.Incomplete, err}
 	}
 	return nil
 }
@@ -53,7 +53,7 @@ func (a *attempt) handOver() error {
 	a.collectFiles()
 	a.hasFiles = a.filesErr == nil
 	if errors.Is(a.filesErr, ErrOutNotSaved) {
-		return failure(runjudge.ExitIncomplete, "%s was stopped, because its checkpoint didn't arrive at a move", a.name)
+		return failure(exitcode.Incomplete, "%s was stopped, because its checkpoint didn't arrive at a move", a.name)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
@@ -154,8 +154,8 @@ func TestR1_NoAttemptResumesFromACheckpointWithoutItsOut(t *testing.T) {
 			return nil
 		}
 		err := movedRun().runWithoutExec(t.Context(), &Spec{Out: t.TempDir(), FetchRescued: rescue})
-		if failed, is := errors.AsType[*Error](err); !is || failed.Exit != runjudge.ExitIncomplete {
-			t.Errorf("got %v, want exit code %d", err, runjudge.ExitIncomplete)
+		if failed, is := errors.AsType[*Error](err); !is || failed.Exit != exitcode.Incomplete {
+			t.Errorf("got %v, want exit code %d", err, exitcode.Incomplete)
 		}
 	})
 }

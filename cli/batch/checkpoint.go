@@ -13,7 +13,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 )
 
 // sendCheckpoint sends the local checkpoint and its /out, as one save has left them.
@@ -79,7 +79,7 @@ func (s *Spec) dropSavedOut() error {
 	}
 	err := os.Remove(filepath.Join(s.Checkpoint, localdirs.SavedOutFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return &Error{runjudge.ExitIncomplete, s.checkpointDir().wrapError(err)}
+		return &Error{exitcode.Incomplete, s.checkpointDir().wrapError(err)}
 	}
 	return nil
 }

@@ -9,8 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/driver/batchinit"
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/settlement/refusal"
 )
 
@@ -18,8 +17,6 @@ import (
 const (
 	exitCantBegin = refusal.ExitInternal
 	exitInvalid   = refusal.ExitInvalid
-	exitTimeout   = batchinit.ExitTimeLimit
-	exitStopped   = 125
 	exitSignal    = 128 // plus the signal's number
 )
 
@@ -44,7 +41,7 @@ func writeError(stream string, err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return failure(exitSignal+int(syscall.SIGPIPE), "stopped: %s was closed", stream)
 	}
-	return failure(runjudge.ExitIncomplete, "stopped: %s: %w", stream, err)
+	return failure(exitcode.Incomplete, "stopped: %s: %w", stream, err)
 }
 
 // httpStatus returns the HTTP status of a Nomad error, or 0 if it has none.

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/sleep"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -78,7 +79,7 @@ func (f *follower) run(ctx context.Context) (exit int, err error) {
 		err = errors.Join(err, f.attempt.finish())
 	}
 	if err == nil && f.repeated && !f.spec.resumes() {
-		err = failure(runjudge.ExitIncomplete, "%s ended with exit code %d, but it started more than once: standard output includes the earlier attempts", f.name, exit)
+		err = failure(exitcode.Incomplete, "%s ended with exit code %d, but it started more than once: standard output includes the earlier attempts", f.name, exit)
 	}
 	if exit == 0 && err == nil {
 		err = f.spec.dropSavedOut()
@@ -98,7 +99,7 @@ func (f *follower) watch(ctx context.Context) error {
 		case err == nil:
 			answered = time.Now()
 		case forbidden(err) || time.Since(answered) > outageMax:
-			return failure(exitStopped, "%s can't be followed any more: %w", f.name, err)
+			return failure(exitcode.Stopped, "%s can't be followed any more: %w", f.name, err)
 		default:
 			f.printStatus("Nomad is unreachable, the job keeps running: %v", err)
 			sleep.For(ctx, time.Second)
@@ -212,7 +213,7 @@ func (f *follower) checkStop() error {
 	}
 	f.withdrawnAt = cmp.Or(f.withdrawnAt, time.Now())
 	if time.Since(f.withdrawnAt) > stopWait {
-		return failure(exitStopped, "%s was stopped: %s", f.name, f.withdrawn)
+		return failure(exitcode.Stopped, "%s was stopped: %s", f.name, f.withdrawn)
 	}
 	return nil
 }
@@ -223,7 +224,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 	restarted := taskState(a).Restarts > 0
 	switch old := f.attempt; {
 	case restarted && f.spec.transfers():
-		return failure(exitStopped, "%s was stopped: somebody restarted its task in Nomad", f.name)
+		return failure(exitcode.Stopped, "%s was stopped: somebody restarted its task in Nomad", f.name)
 	case old == nil:
 		f.printStatus("%s: runs on %s", f.name, a.NodeName)
 	case old.alloc == a.ID:
@@ -248,7 +249,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 
 func (f *follower) checkWait() error {
 	if limit := f.spec.MaxWait; limit > 0 && time.Since(f.waitingSince) > limit {
-		return failure(exitTimeout, "%s was stopped: it didn't start within --max-wait %v", f.name, limit)
+		return failure(exitcode.TimeLimit, "%s was stopped: it didn't start within --max-wait %v", f.name, limit)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/sleep"
 )
 
@@ -51,7 +51,7 @@ func (a *attempt) copyLogs(ctx context.Context) error {
 		moved, err := a.copyChunks(ctx, out, errs)
 		switch {
 		case forbidden(err):
-			a.abort(failure(runjudge.ExitIncomplete, "stopped: the token may not read the command's output (it needs read-fs): %w", err))
+			a.abort(failure(exitcode.Incomplete, "stopped: the token may not read the command's output (it needs read-fs): %w", err))
 			return err
 		case moved:
 			active = time.Now()

@@ -14,7 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/batchinit"
-	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/sleep"
 )
 
@@ -96,7 +96,7 @@ func (a *attempt) hostWantsInput(ctx context.Context) bool {
 // abortIfRunning fails the run, unless the task's end explains the error.
 func (a *attempt) abortIfRunning(ctx context.Context, err error) {
 	if ctx.Err() == nil {
-		a.abort(failure(runjudge.ExitIncomplete, "%s was stopped: %w", a.name, err))
+		a.abort(failure(exitcode.Incomplete, "%s was stopped: %w", a.name, err))
 	}
 }
 

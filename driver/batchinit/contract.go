@@ -9,6 +9,7 @@ package batchinit
 import (
 	"time"
 
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/volume"
 )
 
@@ -108,10 +109,10 @@ const Connected = '+'
 
 // The init's own exit codes.
 const (
-	ExitDamaged    = 122 // of the request Put: the archive can't be read
-	ExitIncomplete = 123 // files weren't copied from or to a bucket
-	ExitTimeLimit  = 124 // as in timeout(1)
-	ExitAbandoned  = 125 // `joule run` never asked for the start
+	ExitDamaged    = 122                 // of the request Put: the archive can't be read
+	ExitIncomplete = exitcode.Incomplete // files weren't copied from or to a bucket
+	ExitTimeLimit  = exitcode.TimeLimit  // as in timeout(1)
+	ExitAbandoned  = exitcode.Stopped    // `joule run` never asked for the start
 )
 
 // Config tells the init what to do besides running the command.

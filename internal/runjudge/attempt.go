@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/startcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -106,7 +107,7 @@ func (f *Facts) judgeAttempt(attempt *joulev1.RunAttempt) {
 	attempt.Cause, attempt.Detail = causeWithoutExit(a, hasStarted)
 	hadNoClient := func(e *api.TaskEvent) bool { return e != nil && startcode.Of(e.Message) == startcode.NoClient }
 	if !WasLost(a) && slices.ContainsFunc(state.Events, hadNoClient) {
-		attempt.ExitCode = new(int32(exitStopped))
+		attempt.ExitCode = new(int32(exitcode.Stopped))
 	}
 }
 
@@ -154,7 +155,7 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 	case f.LeaseCauses[attempt.AllocId] != "": // a host's word can't restart what the servers have stopped
 		attempt.Cause = f.LeaseCauses[attempt.AllocId]
 	case code == startcode.NoClient:
-		attempt.Cause, attempt.ExitCode = joulev1.RunCauseStopped, new(int32(exitStopped))
+		attempt.Cause, attempt.ExitCode = joulev1.RunCauseStopped, new(int32(exitcode.Stopped))
 	case code == startcode.Interrupted:
 		attempt.Cause = joulev1.RunCauseHostLost
 	case strings.HasSuffix(message, startcode.OwnersStop):
@@ -175,10 +176,10 @@ func (f *Facts) judgeExit(attempt *joulev1.RunAttempt, end *api.TaskEvent) {
 		exit = exitSignal + end.Signal
 	}
 	attempt.Cause, attempt.Detail, attempt.ExitCode = joulev1.RunCauseExited, fmt.Sprint("exit code ", exit), new(int32(exit))
-	if exit == exitTimeLimit && f.TimeLimit > 0 {
+	if exit == exitcode.TimeLimit && f.TimeLimit > 0 {
 		attempt.Cause, attempt.Detail = joulev1.RunCauseTimeLimit, fmt.Sprint("it reached its time limit of ", f.TimeLimit)
 	}
-	if exit == ExitIncomplete && f.UsesBucket {
+	if exit == exitcode.Incomplete && f.UsesBucket {
 		attempt.Cause, attempt.Detail = joulev1.RunCauseIncomplete, "its files weren't copied from or to the bucket: see its log"
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/joulecloud/joule/internal/exitcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -29,7 +30,7 @@ func (f *Facts) judgeFiles(attempt *joulev1.RunAttempt) {
 // initHasFinished reports whether the task's init has passed its command's exit code on, which it does after the last save.
 func (f *Facts) initHasFinished(attempt *joulev1.RunAttempt) bool {
 	a := f.alloc(attempt)
-	if a == nil || attempt.ExitCode == nil || *attempt.ExitCode == ExitIncomplete {
+	if a == nil || attempt.ExitCode == nil || *attempt.ExitCode == exitcode.Incomplete {
 		return false
 	}
 	end := Termination(taskState(a))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/exitcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -23,16 +24,13 @@ const (
 	HostFailuresMax = 10
 )
 
-// The exit codes that Joule gives a meaning.
+// The exit codes that Joule gives a meaning, besides those of package exitcode.
 const (
-	exitCantStart  = 1
-	exitBudget     = 6
-	ExitIncomplete = 123 // input, output or files didn't arrive whole; batchinit exits with it
-	exitTimeLimit  = 124
-	exitStopped    = 125
-	exitSignal     = 128 // plus the signal's number
-	exitKilled     = 137
-	exitMax        = 255
+	exitCantStart = 1
+	exitBudget    = 6
+	exitSignal    = 128 // plus the signal's number
+	exitKilled    = 137
+	exitMax       = 255
 )
 
 // JobState says whether a run's job can get another allocation.
@@ -259,7 +257,7 @@ func ExitCode(run *joulev1.Run) int {
 	case run.Cause == joulev1.RunCauseBudget && decisive(run).GetStartedUnixMs() == 0:
 		return exitBudget
 	}
-	return exitStopped
+	return exitcode.Stopped
 }
 
 // Ending is the end of a run as a notification tells it. It converts to nomad.EndedRun.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/runjudge"
 )
 
@@ -54,7 +55,7 @@ func WasLost(a *api.AllocationListStub) bool { return runjudge.WasLost(a) }
 // since a replaced task may no longer write them.
 func lacksResults(job *api.Job, state *api.TaskState) bool {
 	end := Termination(state)
-	return job.Meta[RunMeta] != "" && end != nil && end.ExitCode == runjudge.ExitIncomplete
+	return job.Meta[RunMeta] != "" && end != nil && end.ExitCode == exitcode.Incomplete
 }
 
 func runsOnce(group *api.TaskGroup) bool {

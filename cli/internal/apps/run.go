@@ -18,8 +18,8 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/filetree"
-	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -142,7 +142,7 @@ func runJob(in *frame.Invocation) error {
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
 	if !o.Detach {
 		if fetchErr := afterRun(exit == 0 && err == nil); fetchErr != nil {
-			err = errors.Join(err, frame.Failf(runjudge.ExitIncomplete, "`joule wait` fetches them again", "the run's files: %v", fetchErr))
+			err = errors.Join(err, frame.Failf(exitcode.Incomplete, "`joule wait` fetches them again", "the run's files: %v", fetchErr))
 		}
 	}
 	switch {

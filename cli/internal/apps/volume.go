@@ -23,9 +23,9 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/presigned"
-	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -206,7 +206,7 @@ func (vs *volumes) get(m volume.Mount, c *volume.Copy) (*joulev1.VolumeSnapshot,
 		err = fmt.Errorf("%w: %.500q", errLinksSkipped, someOf(refused))
 	}
 	if err != nil {
-		return v.Head, frame.Failf(runjudge.ExitIncomplete, "", "%s: snapshot %d, written by %s: %w", c.Dir, v.Head.Id, writerOf(v.Head), err)
+		return v.Head, frame.Failf(exitcode.Incomplete, "", "%s: snapshot %d, written by %s: %w", c.Dir, v.Head.Id, writerOf(v.Head), err)
 	}
 	return v.Head, nil
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/filetree"
-	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -48,7 +48,7 @@ func (vs *volumes) snapshotsOf(run *endedRun) (last, sound *joulev1.VolumeSnapsh
 	}
 	last, sound = run.chooseSnapshots(found.GetVolumes())
 	if last == nil && run.mustHaveFiles {
-		return nil, nil, frame.Failf(runjudge.ExitIncomplete, "", "its files aren't in the region's bucket: they have expired, were removed, or never arrived")
+		return nil, nil, frame.Failf(exitcode.Incomplete, "", "its files aren't in the region's bucket: they have expired, were removed, or never arrived")
 	}
 	return last, sound, nil
 }
@@ -78,7 +78,7 @@ func (vs *volumes) fetchInTurn(run *endedRun, last, sound *joulev1.VolumeSnapsho
 	}
 	if lockErr != nil {
 		_, err = vs.getOut(run, last, outDir, false)
-		return errors.Join(err, frame.Failf(runjudge.ExitIncomplete, "", "its checkpoint wasn't fetched into %s: %w", run.to.Checkpoint, lockErr))
+		return errors.Join(err, frame.Failf(exitcode.Incomplete, "", "its checkpoint wasn't fetched into %s: %w", run.to.Checkpoint, lockErr))
 	}
 	return vs.fetchSnapshots(run, last, sound, outDir)
 }

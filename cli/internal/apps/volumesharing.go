@@ -15,8 +15,8 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/filetree"
-	"github.com/joulecloud/joule/internal/runjudge"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -83,7 +83,7 @@ func (d *destination) claimCheckpoint(in *frame.Invocation, savesWhileRunning bo
 func (vs *volumes) listCheckpoint(volumeName string, s *joulev1.VolumeSnapshot) (entries localdirs.Inventory, _ error) {
 	manifest, err := vs.remote(volumeName, "--checkpoint").Files(vs.in.CLI.Context, s)
 	if err != nil {
-		return nil, frame.Failf(runjudge.ExitIncomplete, "", "--checkpoint: %w", err)
+		return nil, frame.Failf(exitcode.Incomplete, "", "--checkpoint: %w", err)
 	}
 	for _, e := range manifest.Entries {
 		if name, isBelow := strings.CutPrefix(e.Name, bucket.Checkpoint+"/"); isBelow {
