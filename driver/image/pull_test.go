@@ -473,6 +473,16 @@ func TestPermittedRegistries(t *testing.T) {
 	}
 }
 
+func TestARefusalSaysWhatTheWildcardCovers(t *testing.T) {
+	for listed, explains := range map[string]bool{"*": true, "docker.io": false} {
+		cfg := Config{Registries: []string{listed}}
+		err := cfg.permittedHost("10.0.0.1:5000")
+		if err == nil || strings.Contains(err.Error(), "covers only public registries") != explains {
+			t.Errorf("with %q: got %v", listed, err)
+		}
+	}
+}
+
 func TestParseRef(t *testing.T) {
 	for _, good := range []string{"alpine", "a/b:1", "registry.example:5000/a@sha256:" + strings.Repeat("a", 64), "oci:/srv/x", "oci:local/x:1", "docker-archive:/x.tar", "docker-archive:local/x.tar:app:1"} {
 		if r, err := ParseRef(good); err != nil || r.String() != good {

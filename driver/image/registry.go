@@ -38,7 +38,11 @@ func (c *Config) permittedHost(host string) error {
 	if c.listed(host) || slices.Contains(c.Registries, anyRegistry) && public(host) {
 		return nil
 	}
-	return fmt.Errorf("image: this host's supplier allows no images from registry %q (images.registries is %q)", host, c.Registries)
+	refusal := fmt.Errorf("image: this host's supplier allows no images from registry %q (images.registries is %q)", host, c.Registries)
+	if slices.Contains(c.Registries, anyRegistry) {
+		return fmt.Errorf("%w: %q covers only public registries", refusal, anyRegistry)
+	}
+	return refusal
 }
 
 // listed says whether the list has a host[:port] by itself.
