@@ -34,7 +34,7 @@ type bucket struct {
 // startBucket starts the bucket if it can. A cluster is useful without one.
 func (o *devOptions) startBucket(ctx context.Context, dir string) *bucket {
 	if o.Reduced != "" || cniPath(cniDirs) == "" {
-		return &bucket{hint: "none: it needs containers, and containernetworking-plugins"}
+		return &bucket{hint: "none: it needs root, containers and containernetworking-plugins"}
 	}
 	b, err := serveBucket(ctx, dir)
 	if err != nil {

@@ -136,7 +136,7 @@ func Dev(ctx context.Context, args []string, out, _ io.Writer) error {
 func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err error) {
 	o.SayReduced(out)
 	if o.Reduced != "" && !o.acls {
-		say(out, "Any user of this machine can submit such a task. On a shared machine, add -acls and -tokens.\n")
+		say(out, "Any user of this machine can submit such a task. On a shared machine, add --acls and --tokens.\n")
 	}
 	started := time.Now()
 	startCtx, cancel := context.WithTimeout(ctx, startLimit)
