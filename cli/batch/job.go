@@ -82,10 +82,10 @@ type Spec struct {
 	ImageBytes int64 // 0: not known
 }
 
-func isInput(m volume.Mount) bool { return m.Mode == volume.Input && m.Path == "/in" }
-
 // hasInputSnapshot reports whether the host downloads In from the region's bucket. In is then sent only if that fails.
-func (s *Spec) hasInputSnapshot() bool { return s.In != "" && slices.ContainsFunc(s.Mounts, isInput) }
+func (s *Spec) hasInputSnapshot() bool {
+	return s.In != "" && slices.ContainsFunc(s.Mounts, volume.Mount.IsIn)
+}
 
 // resumes reports whether a command that moves goes on from a checkpoint.
 func (s *Spec) resumes() bool {
@@ -164,7 +164,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.GPUModel, GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, StrictCap: s.StrictCap,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, NotSuppliers: s.NotSuppliers, Location: s.Location, Reach: s.Reach,
-		Mounts: s.Mounts, Models: s.Models, ModelBytes: s.ModelBytes, ImageBytes: s.ImageBytes, Requires: s.Requires, Duration: s.TimeLimit,
+		Mounts: s.Mounts, ClientHasInput: s.hasInputSnapshot(), Models: s.Models, ModelBytes: s.ModelBytes, ImageBytes: s.ImageBytes, Requires: s.Requires, Duration: s.TimeLimit,
 	}
 	if s.KeepOutput {
 		spec.LogKeep = detachedLogKeep

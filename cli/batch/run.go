@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/internal/sleep"
+	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -154,7 +155,7 @@ func (r *Runner) settleInput(ctx context.Context, s *Spec) {
 	if why, _ := r.unplaced(ctx, trial.Job()); len(why) == 0 { // the registration reports an error
 		return
 	}
-	s.Mounts = slices.DeleteFunc(slices.Clone(s.Mounts), isInput)
+	s.Mounts = slices.DeleteFunc(slices.Clone(s.Mounts), volume.Mount.IsIn)
 }
 
 // settleNetwork gives up an optional bridge network if that is all that keeps the run from a host, and says so.

@@ -206,3 +206,24 @@ func TestR4_OnlyARunThatNeedsItsClientWaitsForIt(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyARunThatNeedsTheBucketAvoidsHostsThatRefuseIt(t *testing.T) {
+	input := volume.Mount{Name: "src", Snapshot: 1, Path: "/in", Mode: volume.Input}
+	data := volume.Mount{Name: "data", Path: "/data", Mode: volume.ReadOnly}
+	for name, c := range map[string]struct {
+		spec   Spec
+		avoids bool
+	}{
+		"no files":                   {Spec{}, false},
+		"a cache":                    {Spec{Mounts: volume.Mounts{{Name: "models", Path: "/cache", Mode: volume.Cache}}}, false},
+		"input that the client has":  {Spec{In: t.TempDir(), Mounts: volume.Mounts{input}}, false},
+		"input of a detached run":    {Spec{Detached: true, Mounts: volume.Mounts{input}}, true},
+		"a volume beside such input": {Spec{In: t.TempDir(), Mounts: volume.Mounts{input, data}}, true},
+		"results of a detached run":  {Spec{Detached: true, Mounts: volume.Mounts{{Name: "run.1", Path: "/out", Mode: volume.Results}}}, true},
+	} {
+		job := string(testkit.Must(json.Marshal(c.spec.Job())))
+		if strings.Contains(job, "refuses_bucket") != c.avoids {
+			t.Errorf("%s: got the job\n%s", name, job)
+		}
+	}
+}

@@ -51,8 +51,18 @@ func checkRunning(ctx context.Context, e *examination) {
 		e.fail("network", "let this machine's firewall forward traffic from Nomad's bridge, and the replies; this finding clears when a task's network works, or after 10 minutes without such a task",
 			"tasks are cut off, and are stopped for it: %s", info.NetworkFault)
 	}
+	e.checkBucket(info)
 	e.checkSessions(info)
 	e.checkRelays(info)
+}
+
+// checkBucket warns if this host may not reach the bucket for volumes.
+func (e *examination) checkBucket(info *hostapi.HostInfo) {
+	if info.RefusedBucket == "" {
+		return
+	}
+	e.warn("volumes", fmt.Sprintf("to allow it, add %.260q to artifact_hosts in %s, then: %s", info.RefusedBucket, e.opt.Config, e.restartAdvice(info.Pid)),
+		"this host gets no tasks with volumes, Python functions or detached runs with files: the cluster's bucket has a private address")
 }
 
 // checkRelays checks that users can reach this host's services.

@@ -73,3 +73,13 @@ func TestSteps(t *testing.T) {
 		t.Errorf("got %q, want a and c", got)
 	}
 }
+
+func TestAPrivateBucketThatIsNotListed(t *testing.T) {
+	for bucket, warns := range map[string]bool{"": false, "10.0.0.1:8333": true} {
+		e := &examination{sys: &System{Root: t.TempDir()}, area: "hostd", report: &Report{}}
+		e.checkBucket(&hostapi.HostInfo{RefusedBucket: bucket})
+		if got := render(e.report, "/nowhere"); strings.Contains(got, `add "`+bucket+`" to artifact_hosts`) != warns {
+			t.Errorf("the bucket %q: got %q", bucket, got)
+		}
+	}
+}

@@ -323,6 +323,8 @@ type HostInfo struct {
 	UsersFault string `json:"users_fault,omitempty"`
 	// NetworkFault is why tasks with a network of their own reach nothing, or lately didn't.
 	NetworkFault string `json:"network_fault,omitempty"`
+	// RefusedBucket is the address (HOST[:PORT]) of the bucket for volumes, if it is private and artifact_hosts lacks it.
+	RefusedBucket string `json:"refused_bucket,omitempty"`
 }
 
 // Prices are nUSD per hour of each dimension.

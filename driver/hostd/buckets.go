@@ -84,15 +84,24 @@ func eachServersFailure(err error) error {
 	return err
 }
 
-// startTransfers copies a running task's files from and to its buckets, if it has any, until the task or hostd ends.
-func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
+// transferConfig returns the configuration of a task's init, as it applies to this attempt. A malformed one counts as empty.
+func transferConfig(req *hostapi.StartRequest) batchinit.Config {
 	var config batchinit.Config
 	err := json.Unmarshal([]byte(req.Env[batchinit.ConfigVariable]), &config)
-	if err != nil || !req.Init || !config.UsesBuckets() {
-		return
+	if err != nil || !req.Init {
+		return batchinit.Config{}
 	}
 	if req.Env["NOMAD_META_joule_retries"] != "" { // `joule retry` has detached the run
 		config.ClientHasInput = false
+	}
+	return config
+}
+
+// startTransfers copies a running task's files from and to its buckets, if it has any, until the task or hostd ends.
+func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
+	config := transferConfig(req)
+	if !config.UsesBuckets() {
+		return
 	}
 	request := func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
 		return container.Stream(ctx, p.Spec(), []string{batchinit.Program, batchinit.Flag, verb, argument}, in, out)

@@ -40,6 +40,7 @@ type daemon struct {
 	traffic    monthTraffic
 	outbox     telemetry.Outbox
 	sleepFault atomic.Value // a string, see inhibitSleep
+	refused    atomic.Value // a string, see refusedBucket
 
 	cfg      Config
 	log      *slog.Logger
@@ -60,6 +61,7 @@ type daemon struct {
 	nomadLink *nomadlink.Port // nil: see Config.NomadLink
 
 	bucketBandwidth presigned.Bandwidth
+	bucketChanged   chan struct{} // standing has another Bucket
 
 	ctx     context.Context // ends when hostd does
 	cancel  context.CancelCauseFunc
@@ -177,6 +179,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 		relays:  newRelays(),
 	}
 	d.paycheck = paycheck.New(filepath.Join(cfg.DataDir, "receipts"), key.Public().(ed25519.PublicKey), around.now, log)
+	d.bucketChanged = make(chan struct{}, 1)
 	d.meetings = newMeetings(&cfg, key)
 	d.loadPause()
 	d.loadTraffic()
@@ -233,6 +236,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.watchAllocs)
 	d.wg.Go(d.watchNotices)
 	d.wg.Go(d.watchPause)
+	d.wg.Go(d.watchRegionBucket)
 	d.wg.Go(d.keepTraffic)
 	d.wg.Go(func() { d.drainForPauses(key) })
 	d.wg.Go(func() { d.answerChallenges(key) })
@@ -434,6 +438,12 @@ func (d *daemon) Standing(st session.Standing) {
 	defer d.mu.Unlock()
 	if st.Refused != d.standing.Refused {
 		d.log.Info("settlement's word on new leases has changed", "refused", st.Refused)
+	}
+	if st.Bucket != d.standing.Bucket {
+		select {
+		case d.bucketChanged <- struct{}{}:
+		default:
+		}
 	}
 	d.standing = st
 	if st.Compact {

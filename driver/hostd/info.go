@@ -132,6 +132,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		TermMs:          d.terms.termLength().Milliseconds(),
 		Relays:          d.relays.list(),
 		NetworkFault:    r.Network,
+		RefusedBucket:   d.refusedBucket(),
 		UsersFault:      d.relays.usersFault(),
 	}
 	d.addGuardState(info)

@@ -72,6 +72,9 @@ func (d *daemon) check(req *hostapi.StartRequest) error {
 	if err := d.checkGuarded(req); err != nil {
 		return err
 	}
+	if err := d.checkBucket(req); err != nil {
+		return err
+	}
 	if err := d.runner.Check(req, hostapi.ContainerID(req.ID)); err != nil {
 		return apiError(hostapi.ErrInvalid, "%v", err)
 	}

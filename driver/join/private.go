@@ -46,7 +46,7 @@ func (s *setup) askForPrivate(ctx context.Context) (wanted privateAddresses, _ e
 		s.Say("  %s, a registry", address)
 	}
 	if s.AllowPrivate == nil || !s.AllowPrivate() {
-		s.Say("They are not allowed, so jobs that need them fail here. To allow them, repeat this command with --allow-private.")
+		s.Say("They are not allowed, so jobs that need them can't run here. To allow them, repeat this command with --allow-private.")
 		return privateAddresses{}, nil
 	}
 	return wanted, nil
@@ -59,7 +59,7 @@ func (s *setup) privateBuckets(ctx context.Context) []string {
 		return nil
 	}
 	if lanaddr.Check(bucket) != nil {
-		s.Say("The cluster's bucket %.260q seems private, so jobs with volumes may fail here. If you trust that address, add it to artifact_hosts in %s.", bucket, ConfigFile)
+		s.Say("The cluster's bucket %.260q seems private, so jobs with volumes may not run here. If you trust that address, add it to artifact_hosts in %s.", bucket, ConfigFile)
 		return nil
 	}
 	return []string{bucket}

@@ -169,6 +169,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if info.InputFallback {
 		fp.Attributes[attrPrefix+".input_fallback"] = intAttr(1)
 	}
+	if info.RefusedBucket != "" {
+		flag(".refuses_bucket", true)
+	}
 	if info.Postgres {
 		fp.Attributes[attrPrefix+".postgres"] = intAttr(1)
 	}

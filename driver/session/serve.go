@@ -183,7 +183,7 @@ func (st *stream) take(m *joulev1.SessionDown) (useful bool, err error) {
 			st.s.roster.Heard(st.srv.url, servers)
 		}
 		if said := m.HeartbeatAck.GetStanding(); said != nil { // else it is as before
-			now := Standing{Refused: said.GetRefused(), Supplier: said.GetSupplier(), Compact: said.GetCompactRecords()}
+			now := Standing{Refused: said.GetRefused(), Supplier: said.GetSupplier(), Compact: said.GetCompactRecords(), Bucket: said.GetBucketHost()}
 			if p := said.GetOffer(); p != nil {
 				prices := p.Vector()
 				now.Offer = new(wire.PricesOf(prices))

@@ -69,6 +69,7 @@ type Standing struct {
 	Supplier string       // whose host it is; "": a server from before that was told
 	Refused  string       // why it gets no new lease, in plain words; "": it does
 	Compact  bool         // the servers can read compact records
+	Bucket   string       // the host and port of the bucket for volumes; "": none, or a server of release 0.6
 
 	ExtraOffer [dimension.Extras]int64 // the prices of the extra dimensions, in nUSD
 }

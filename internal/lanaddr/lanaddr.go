@@ -36,15 +36,31 @@ func IsPrivate(ip netip.Addr) (bool, error) {
 
 // MayBePrivate is IsPrivate for HOST[:PORT]. It is also true of a name that doesn't resolve now.
 func MayBePrivate(ctx context.Context, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", hostOf(address))
+	ips, err := resolve(ctx, address)
 	for _, ip := range ips {
 		if isPrivate, err := IsPrivate(ip); isPrivate || err != nil {
 			return true
 		}
 	}
 	return err != nil
+}
+
+// IsPrivateHost reports whether HOST[:PORT] resolves to private addresses only. It is false of a name that doesn't
+// resolve here, which a proxy may still reach.
+func IsPrivateHost(ctx context.Context, address string) bool {
+	ips, err := resolve(ctx, address)
+	for _, ip := range ips {
+		if isPrivate, err := IsPrivate(ip); !isPrivate || err != nil {
+			return false
+		}
+	}
+	return err == nil
+}
+
+func resolve(ctx context.Context, address string) ([]netip.Addr, error) {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	return net.DefaultResolver.LookupNetIP(ctx, "ip", hostOf(address))
 }
 
 // metadataServices are those of AWS, Alibaba Cloud, Azure and Oracle that aren't link-local.

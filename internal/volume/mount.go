@@ -52,6 +52,9 @@ type Mount struct {
 // IsSaved reports whether the task's changes become snapshots.
 func (m Mount) IsSaved() bool { return m.Mode == ReadWrite || m.Mode == Results }
 
+// IsIn reports whether the mount is a run's /in, which an attached client can also send itself.
+func (m Mount) IsIn() bool { return m.Mode == Input && m.Path == "/in" }
+
 // WorkDir is where the task's init finds a mount's files, also those of a read-only one, and what it knows of them.
 func (m Mount) WorkDir() string { return "/.joule/" + string(m.Mode) + "-" + m.Name }
 
@@ -186,6 +189,15 @@ func (ms Mounts) Check() error {
 // Volumes returns the mounts that aren't caches.
 func (ms Mounts) Volumes() Mounts {
 	return slices.DeleteFunc(slices.Clone(ms), func(m Mount) bool { return m.Mode == Cache })
+}
+
+// NeedBucket reports whether a task with these mounts fails on a host that can't reach the region's bucket.
+func (ms Mounts) NeedBucket(clientHasInput bool) bool {
+	volumes := ms.Volumes()
+	if clientHasInput {
+		volumes = slices.DeleteFunc(volumes, Mount.IsIn)
+	}
+	return len(volumes) > 0
 }
 
 // AnySaved reports whether the task writes snapshots.

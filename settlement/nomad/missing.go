@@ -97,7 +97,7 @@ func hosts(n int) string {
 func describeExclusion(why string) string {
 	switch {
 	case why == missingDrivers:
-		return "can't take work of joule's now (joule host list says why)"
+		return "can't take Joule's tasks now (joule host list says why)"
 	case strings.Contains(why, locatedMark):
 		return "outside the job's location (--near, --country), too expensive, or full"
 	case strings.Contains(why, cappedMark):
@@ -116,6 +116,8 @@ func describeExclusion(why string) string {
 		return "whose joule is too old to save /out with a checkpoint"
 	case strings.HasPrefix(why, "${attr.driver.joule.volumes}"), strings.HasPrefix(why, "${attr.driver.joule.input_fallback}"):
 		return "whose joule is too old for volumes and caches"
+	case strings.HasPrefix(why, "${attr.driver.joule.refuses_bucket}"):
+		return "whose supplier hasn't allowed the private address of the region's bucket"
 	case strings.HasPrefix(why, "${attr.driver.joule.apps}"):
 		return "whose joule is too old for apps"
 	case strings.HasPrefix(why, "${attr.driver.joule.serving}"):

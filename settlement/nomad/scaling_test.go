@@ -70,7 +70,7 @@ func TestBadScaling(t *testing.T) {
 func TestMissing(t *testing.T) {
 	got := Missing(map[string]*api.AllocationMetric{"g": {NodesEvaluated: 6, ConstraintFiltered: map[string]int{"missing devices": 2, "missing drivers": 1},
 		DimensionExhausted: map[string]int{"memory": 1}}, "h": {}})
-	want := "2 hosts without such a GPU; 1 host can't take work of joule's now (joule host list says why); 1 host without so much free memory; no host in the job's datacenters and node pool takes work"
+	want := "2 hosts without such a GPU; 1 host can't take Joule's tasks now (joule host list says why); 1 host without so much free memory; no host in the job's datacenters and node pool takes work"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -10,8 +10,10 @@ import (
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
+	"github.com/joulecloud/joule/settlement/internal/volumes"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/server"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -305,5 +307,21 @@ func TestF1_AHostHearsHowItStands(t *testing.T) {
 	}
 	if said, err := beat(make([]uint64, wire.HeartbeatLeasesMax+1)...); err == nil || !strings.Contains(client.Rebuild(f.url, err).Error(), "lease_ids") {
 		t.Errorf("more leases than a host has: got %v, %v, want it refused", said, err)
+	}
+}
+
+func TestAHostHearsWhereTheVolumesAre(t *testing.T) {
+	f := start(t)
+	f.world()
+	f.close()
+	f.configure = func(c *server.Config) { c.Volumes = &volumes.Store{Endpoint: "http://10.0.0.1:8333"} }
+	f.open()
+	s, err := f.connect("h1", "crowd", f.key)
+	f.ok(err)
+	f.ok(s.stream.Send(&joulev1.SessionUp{Message: &joulev1.SessionUp_Heartbeat{Heartbeat: &joulev1.Heartbeat{Number: 1}}}))
+	m, err := s.stream.Receive()
+	f.ok(err)
+	if got := m.GetHeartbeatAck().GetStanding().GetBucketHost(); got != "10.0.0.1:8333" {
+		t.Errorf("got %q", got)
 	}
 }

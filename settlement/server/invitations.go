@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"strings"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -24,14 +23,11 @@ func (s *Server) CreateInvitation(ctx context.Context, r *joulev1.CreateInvitati
 	if err != nil {
 		return nil, err
 	}
-	out, now := &joulev1.CreateInvitationResponse{}, s.node.Now()
+	out, now := &joulev1.CreateInvitationResponse{BucketHost: s.cfg.bucketHost()}, s.node.Now()
 	for _, server := range s.cfg.Membership().GetServers() {
 		if server.Url != "" {
 			out.Servers = append(out.Servers, server.Url)
 		}
-	}
-	if s.cfg.Volumes != nil {
-		_, out.BucketHost, _ = strings.Cut(s.cfg.Volumes.Endpoint, "://")
 	}
 	return out, s.node.Read(ctx, func(l *ledger.Ledger) error {
 		out.Invitation = apiInvitation(l, uint32(res.ID), now)

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -57,7 +58,7 @@ func (s *sessionServer) addLeadersStanding(ctx context.Context, sess *session, b
 // standingOf returns a host's offer, whether it would get a lease, and a stop command for each of its
 // leases that should no longer run, since the first one may have been lost.
 func (s *sessionServer) standingOf(l *ledger.Ledger, sess *session, beat *joulev1.Heartbeat) (standing *joulev1.Standing, stops []*joulev1.LeaseCommand) {
-	standing = &joulev1.Standing{Refused: l.Refused(sess.host.ID), CompactRecords: s.node.ReadCompact()}
+	standing = &joulev1.Standing{Refused: l.Refused(sess.host.ID), CompactRecords: s.node.ReadCompact(), BucketHost: s.cfg.bucketHost()}
 	if h, ok := l.HostByID(sess.host.ID); ok {
 		standing.Supplier = names{l}.supplier(h.Supplier)
 		if h.HasOffer {
@@ -76,6 +77,15 @@ func (s *sessionServer) standingOf(l *ledger.Ledger, sess *session, beat *joulev
 		}
 	}
 	return standing, stops
+}
+
+// bucketHost returns the host and port of the bucket for volumes, or "" if the region has none.
+func (c *Config) bucketHost() string {
+	if c.Volumes == nil {
+		return ""
+	}
+	_, host, _ := strings.Cut(c.Volumes.Endpoint, "://")
+	return host
 }
 
 // lastOffer keeps a host's prices as a message, which would take a twentieth of each heartbeat's time to make.

@@ -30,7 +30,7 @@ func TestLabPage(t *testing.T) {
 	writeImage(t, dir, "python3", server.root+"/root/python.tar")
 
 	machines := map[string]*machine{"server": server, "workstation": workstation, "laptop": laptop}
-	said, invitation := "", ""
+	said, invitation, hostsInvitation := "", "", ""
 	for _, block := range labBlock.FindAllStringSubmatch(manual.Page(t, "docs/start/lab.md"), -1) {
 		m, file := machines[block[1]], block[2]
 		text := strings.NewReplacer("10.0.0.1", server.ip, "INVITATION", invitation, "docker://python:3.13-slim", "docker-archive:python.tar").Replace(block[3])
@@ -44,6 +44,9 @@ func TestLabPage(t *testing.T) {
 			command = "cat s3.key | " + strings.Replace(command, "s3.key", "/dev/stdin", 1)
 			m.run("! "+strings.Replace(command, "/volumes", "/missing", 1), "--volumes: can't use .*NoSuchBucket")
 		}
+		if m == workstation {
+			hostsInvitation = invitation
+		}
 		said = m.run(text, ".*")
 		t.Log(said)
 		invitation = string(find(token, said))
@@ -54,6 +57,11 @@ func TestLabPage(t *testing.T) {
 	laptop.run(`sed -i 's/^print.*/square.deploy(min=1); print(joule.lookup("square").remote(9)); joule.stop("square")/' first.py; env/bin/python first.py`, `\n81\n`)
 	server.await("joule status", "^Healthy")
 	workstation.run("joule leave --yes --deadline 1s; ! grep 10.77.0.1 /etc/joule/hostd.hcl", "has left")
+
+	// A workstation that declines the bucket gets no task that needs it, and both parties are told why.
+	workstation.run("joule join "+hostsInvitation+" </dev/null", "They are not allowed.*takes work")
+	workstation.await("joule doctor || :", `add "10.77.0.1:8333" to artifact_hosts`)
+	laptop.run("! env/bin/joule run --max-wait 15s --volume data:/data 10.77.0.1:5000/python:3", "hasn't allowed the private address of the region's bucket")
 }
 
 // TestReadmeCommands types the README's three commands, and those that the first one asks for.

@@ -54,7 +54,8 @@ type Spec struct {
 	Requires               nomad.Requirements
 	Duration               time.Duration // for which the task may need its host
 
-	Mounts volume.Mounts // the caller also passes them to the task's init
+	Mounts         volume.Mounts // the caller also passes them to the task's init
+	ClientHasInput bool          // `joule run` can send the mount at /in itself
 
 	Service    *Service
 	RequireKey bool // the service's users need an API key
@@ -146,6 +147,9 @@ func (s *Spec) HostConstraints() (out []*api.Constraint) {
 	}
 	if len(s.Mounts) > 0 {
 		out = append(out, Require("volumes", ">=", "1"))
+	}
+	if s.Mounts.NeedBucket(s.ClientHasInput) {
+		out = append(out, Require("refuses_bucket", "!=", "true"))
 	}
 	if s.StrictCap {
 		out = append(out, Require("strict_cap", "=", "true"))

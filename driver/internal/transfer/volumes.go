@@ -121,7 +121,7 @@ func (v *mounted) callServer(ctx context.Context, step *joulev1.VolumeStep) (*jo
 
 // hasFallback reports whether an attached client can send the volume's files (rule B3).
 func (v *mounted) hasFallback() bool {
-	return v.run.Config.ClientHasInput && v.mount.Mode == volume.Input && v.mount.Path == "/in"
+	return v.run.Config.ClientHasInput && v.mount.IsIn()
 }
 
 // leaveToClient empties the working copy, which may have an earlier run's files, and has the init ask the client.

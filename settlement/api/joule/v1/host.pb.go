@@ -2399,7 +2399,8 @@ type Standing struct {
 	Supplier string                 `protobuf:"bytes,3,opt,name=supplier,proto3" json:"supplier,omitempty"` // whose it is
 	// Every server can read compact usage records (see package wire): the host makes such
 	// from now on.
-	CompactRecords bool `protobuf:"varint,4,opt,name=compact_records,json=compactRecords,proto3" json:"compact_records,omitempty"`
+	CompactRecords bool   `protobuf:"varint,4,opt,name=compact_records,json=compactRecords,proto3" json:"compact_records,omitempty"`
+	BucketHost     string `protobuf:"bytes,5,opt,name=bucket_host,json=bucketHost,proto3" json:"bucket_host,omitempty"` // of the bucket for volumes, with its port if the URL has one; empty: there is none
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2460,6 +2461,13 @@ func (x *Standing) GetCompactRecords() bool {
 		return x.CompactRecords
 	}
 	return false
+}
+
+func (x *Standing) GetBucketHost() string {
+	if x != nil {
+		return x.BucketHost
+	}
+	return ""
 }
 
 // Error is the typed form of a refusal; it also travels as a Connect error
@@ -2796,12 +2804,14 @@ const file_joule_v1_host_proto_rawDesc = "" +
 	"\x0eprovisional_ms\x18\x06 \x03(\rR\rprovisionalMsJ\x04\b\x02\x10\x03\"S\n" +
 	"\fLeaseCommand\x12\x19\n" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\x12(\n" +
-	"\x04stop\x18\x02 \x01(\x0e2\x14.joule.v1.StopReasonR\x04stop\"\x91\x01\n" +
+	"\x04stop\x18\x02 \x01(\x0e2\x14.joule.v1.StopReasonR\x04stop\"\xb2\x01\n" +
 	"\bStanding\x12&\n" +
 	"\x05offer\x18\x01 \x01(\v2\x10.joule.v1.PricesR\x05offer\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12\x1a\n" +
 	"\bsupplier\x18\x03 \x01(\tR\bsupplier\x12'\n" +
-	"\x0fcompact_records\x18\x04 \x01(\bR\x0ecompactRecords\"\xc0\x01\n" +
+	"\x0fcompact_records\x18\x04 \x01(\bR\x0ecompactRecords\x12\x1f\n" +
+	"\vbucket_host\x18\x05 \x01(\tR\n" +
+	"bucketHost\"\xc0\x01\n" +
 	"\x05Error\x12-\n" +
 	"\x06reason\x18\x01 \x01(\x0e2\x15.joule.v1.ErrorReasonR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12$\n" +
