@@ -27,8 +27,6 @@ const (
 	lookupKeyPrefix = "joule-lookup-"
 	// lookupLife is how long a lookup's key takes new calls. The library then starts another lookup.
 	lookupLife = time.Hour
-	// lookupFailedPolls leaves Nomad a minute to start a task on another host.
-	lookupFailedPolls = 30
 )
 
 // settingsOfFunction returns what a function's deploy starts from. Its decorator describes the whole version, so
@@ -78,7 +76,7 @@ func lookUpFunction(in *frame.Invocation) error {
 		if err := checkDeployedFunction(d.Name, d.Old); err != nil {
 			return err
 		}
-		r := &mapRun{in: in, m: m, d: d, total: -1, began: time.Now(), failedPollsMax: lookupFailedPolls}
+		r := &mapRun{in: in, m: m, d: d, total: -1, began: time.Now()}
 		return r.callApp(d.Old.Spec)
 	})
 	return errors.Join(err, m.Close())

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/mapper"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -23,6 +24,7 @@ import (
 type failingStarts struct {
 	frame.Client
 	part time.Duration
+	why  string
 }
 
 func (f failingStarts) GetJob(context.Context, *joulev1.GetJobRequest) (*joulev1.GetJobResponse, error) {
@@ -33,24 +35,27 @@ func (f failingStarts) GetJob(context.Context, *joulev1.GetJobRequest) (*joulev1
 	return &joulev1.GetJobResponse{Job: job}, nil
 }
 
-func (failingStarts) RoundTrip(*http.Request) (*http.Response, error) {
+func (f failingStarts) RoundTrip(*http.Request) (*http.Response, error) {
 	answer := httptest.NewRecorder()
-	_, err := fmt.Fprintf(answer, `[{"TaskStates": {"web": {"Events": [{"Type": "Driver Failure", "DisplayMessage": "no disk", "Time": %d}]}}}]`, time.Now().UnixNano())
+	_, err := fmt.Fprintf(answer, `[{"TaskStates": {"web": {"Events": [{"Type": "Driver Failure", "DisplayMessage": %q, "Time": %d}]}}}]`, f.why, time.Now().UnixNano())
 	return answer.Result(), err
 }
 
-func TestALookupWaitsForAnotherHost(t *testing.T) {
-	for part, wantsFailure := range map[time.Duration]bool{50 * time.Second: false, 90 * time.Second: true} {
+func TestAMapWaitsForAnotherHost(t *testing.T) {
+	for servers, wantsFailure := range map[failingStarts]bool{
+		{part: 50 * time.Second, why: "no disk"}:                                                          false,
+		{part: 90 * time.Second, why: "no disk"}:                                                          true,
+		{part: 10 * time.Second, why: "the first 10 s slice of this task needs 1 USD (code: cannot_pay)"}: true,
+	} {
 		m := testkit.Must(mapper.Open(testkit.Must(mapper.OpenInputs("-", strings.NewReader("a\n"))), t.TempDir()+"/out"))
 		synctest.Test(t, func(t *testing.T) {
-			servers := failingStarts{part: part}
 			nomad := testkit.Must(app.ConnectTo(&api.Config{HttpClient: &http.Client{Transport: servers}}, "acme", time.Minute))
 			r := &mapRun{m: m, in: &frame.Invocation{Deps: frame.Deps{Err: t.Output()}, Client: servers}, began: time.Now(),
-				d: &app.Deployment{Nomad: nomad, Customer: &joulev1.CustomerSummary{}}, failedPollsMax: lookupFailedPolls}
+				d: &app.Deployment{Nomad: nomad, Customer: &joulev1.CustomerSummary{}}}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
-			if err := r.watch(ctx, false); strings.Contains(fmt.Sprint(err), "no disk") != wantsFailure {
-				t.Errorf("when starts fail for %v: got %v", part, err)
+			if err := r.watch(ctx, false); strings.Contains(fmt.Sprint(err), startcode.Text(servers.why)) != wantsFailure {
+				t.Errorf("when starts fail for %v with %q: got %v", servers.part, servers.why, err)
 			}
 		})
 		testkit.NoError(t, m.Close())

@@ -19,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/internal/sleep"
+	"github.com/joulecloud/joule/internal/startcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -27,8 +28,10 @@ const (
 	mapPollEvery = 2 * time.Second
 	// mapLogEvery is how many polls lie between two lines of progress that don't go to a terminal.
 	mapLogEvery = 5
-	// mapEmptyPolls is for how many polls a pool may have no task before a failed start ends the map.
-	mapEmptyPolls   = 3
+	// mapEmptyPolls is for how many polls a pool may have no task before failed starts count.
+	mapEmptyPolls = 3
+	// mapFailedPolls leaves Nomad a minute to start a task on another host.
+	mapFailedPolls  = 30
 	mapCleanUpLimit = 30 * time.Second
 	exitInterrupted = 130
 )
@@ -43,8 +46,6 @@ type mapRun struct {
 
 	d   *app.Deployment
 	job *joulev1.Job // as last seen; nil: not known
-
-	failedPollsMax int // for which a failed start is tolerated, while no task runs
 
 	reports []leaseReport
 	hosts   sync.Map // the names of those that have answered
@@ -271,7 +272,7 @@ func (r *mapRun) watch(ctx context.Context, watchesGPUs bool) error {
 		if why != "" {
 			failed++
 		}
-		if failed > r.failedPollsMax {
+		if failed > mapFailedPolls || startcode.Of(why) == startcode.CannotPay { // no other host helps without money
 			return fmt.Errorf("no worker can start: %s", why)
 		}
 	}
