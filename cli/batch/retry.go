@@ -45,10 +45,19 @@ func Repeat(job *api.Job, n uint32) {
 		avoided := *nomad.AvoidHost(host)
 		group.Constraints = slices.DeleteFunc(group.Constraints, func(c *api.Constraint) bool { return *c == avoided })
 	}
-	if task := group.Tasks[0]; task.Config["log_keep"] == nil {
+	task := group.Tasks[0]
+	if task.Config["log_keep"] == nil {
 		task.Config["log_keep"] = detachedLogKeep
 		task.Constrain(jobspec.Require("apps", ">=", "1"))
 	}
+	if constrains(task, "input_fallback") && !constrains(task, "refuses_bucket") { // no client sends /in now
+		task.Constrain(jobspec.Require("refuses_bucket", "!=", "true"))
+	}
+}
+
+// constrains reports whether a task has a constraint on one of the driver's attributes.
+func constrains(task *api.Task, attribute string) bool {
+	return slices.ContainsFunc(task.Constraints, func(c *api.Constraint) bool { return c.LTarget == jobspec.Attribute(attribute) })
 }
 
 // lacksOnlyRoom reports whether Nomad has found a host that fits, but is full.

@@ -227,3 +227,15 @@ func TestOnlyARunThatNeedsTheBucketAvoidsHostsThatRefuseIt(t *testing.T) {
 		}
 	}
 }
+
+func TestARetryNeedsTheBucketForItsInput(t *testing.T) {
+	input := volume.Mounts{{Name: "src", Snapshot: 1, Path: "/in", Mode: volume.Input}}
+	for want, spec := range []Spec{{}, {In: t.TempDir(), Mounts: input}} {
+		job := spec.Job()
+		Repeat(job, 1)
+		Repeat(job, 2)
+		if got := strings.Count(string(testkit.Must(json.Marshal(job))), "refuses_bucket"); got != want {
+			t.Errorf("with the mounts %q: got %d constraints on the bucket, want %d", spec.Mounts, got, want)
+		}
+	}
+}

@@ -56,7 +56,7 @@ func checkRunning(ctx context.Context, e *examination) {
 	e.checkRelays(info)
 }
 
-// checkBucket warns if this host may not reach the bucket for volumes.
+// checkBucket warns if the bucket for volumes has a private address that the supplier hasn't allowed.
 func (e *examination) checkBucket(info *hostapi.HostInfo) {
 	if info.RefusedBucket == "" {
 		return

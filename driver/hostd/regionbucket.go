@@ -38,8 +38,8 @@ func (d *daemon) refusedBucket() string {
 	return bucket
 }
 
-// checkBucket refuses, before it costs anything, a task whose volumes this host may not reach. A constraint keeps most
-// such tasks away, but jobs of release 0.6 and retries of attached runs lack it.
+// checkBucket refuses, before it costs anything, a task that needs a bucket which the supplier hasn't allowed. A constraint
+// keeps most such tasks away, but job files and clients of release 0.6 lack it.
 func (d *daemon) checkBucket(req *hostapi.StartRequest) error {
 	bucket := d.refusedBucket()
 	config := transferConfig(req)

@@ -59,7 +59,7 @@ func (s *setup) privateBuckets(ctx context.Context) []string {
 		return nil
 	}
 	if lanaddr.Check(bucket) != nil {
-		s.Say("The cluster's bucket %.260q seems private, so jobs with volumes may not run here. If you trust that address, add it to artifact_hosts in %s.", bucket, ConfigFile)
+		s.Say("The cluster's bucket %.260q seems private, so jobs with volumes might not run here. If you trust that address, add it to artifact_hosts in %s.", bucket, ConfigFile)
 		return nil
 	}
 	return []string{bucket}
