@@ -15,7 +15,6 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/mapper"
-	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -43,9 +42,9 @@ func (f failingStarts) RoundTrip(*http.Request) (*http.Response, error) {
 
 func TestAMapWaitsForAnotherHost(t *testing.T) {
 	for servers, wantsFailure := range map[failingStarts]bool{
-		{part: 50 * time.Second, why: "no disk"}:                                                          false,
-		{part: 90 * time.Second, why: "no disk"}:                                                          true,
-		{part: 10 * time.Second, why: "the first 10 s slice of this task needs 1 USD (code: cannot_pay)"}: true,
+		{part: 50 * time.Second, why: "no disk"}:                                       false,
+		{part: 90 * time.Second, why: "no disk"}:                                       true,
+		{part: 10 * time.Second, why: "the first 10 s slice of this task needs 1 USD"}: true,
 	} {
 		m := testkit.Must(mapper.Open(testkit.Must(mapper.OpenInputs("-", strings.NewReader("a\n"))), t.TempDir()+"/out"))
 		synctest.Test(t, func(t *testing.T) {
@@ -54,7 +53,7 @@ func TestAMapWaitsForAnotherHost(t *testing.T) {
 				d: &app.Deployment{Nomad: nomad, Customer: &joulev1.CustomerSummary{}}}
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 			defer cancel()
-			if err := r.watch(ctx, false); strings.Contains(fmt.Sprint(err), startcode.Text(servers.why)) != wantsFailure {
+			if err := r.watch(ctx, false); strings.Contains(fmt.Sprint(err), servers.why) != wantsFailure {
 				t.Errorf("when starts fail for %v with %q: got %v", servers.part, servers.why, err)
 			}
 		})

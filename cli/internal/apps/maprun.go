@@ -272,7 +272,8 @@ func (r *mapRun) watch(ctx context.Context, watchesGPUs bool) error {
 		if why != "" {
 			failed++
 		}
-		if failed > mapFailedPolls || startcode.Of(why) == startcode.CannotPay { // no other host helps without money
+		lacksMoney := startcode.Of(why) == startcode.CannotPay // why has no code, but the ledger's words never change
+		if failed > mapFailedPolls || lacksMoney {
 			return fmt.Errorf("no worker can start: %s", why)
 		}
 	}
