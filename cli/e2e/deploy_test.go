@@ -204,7 +204,7 @@ func poisonous(a *app, path string) {
 	a.run("1", 0)
 	a.deployed(successful)
 	before := a.members("active", "active", "standing by").Members
-	if got := a.begin("GET", path)(); !strings.HasPrefix(got, "502") || !strings.Contains(got, "may be what end") {
+	if got := a.begin("GET", path)(); !strings.HasPrefix(got, "502") || !strings.Contains(got, "the request may have caused") {
 		a.Errorf("got %q", got)
 	}
 	defer a.user("GET", "1")()

@@ -28,14 +28,14 @@ func (s *service) awaitRepeat(ctx context.Context, tried []uint64, broke bool, w
 		unclear := broke && left > 0 && s.memberState(tried[len(tried)-1]) == memberReady
 		switch {
 		case crashed > 1:
-			return "so is the task before it: the request may have crashed both"
+			return "so is the task before it: the request may have caused both failures"
 		case unclear && (len(tried) > 1 || spares < 2): // the verdict matters
 		case crashed == 0, spares >= 2:
 			return ""
 		default:
 			left = s.restartWait() - waited - time.Since(began)
 			if left <= 0 || spares == 0 {
-				return "the request may have crashed that task, so it isn't repeated while the service has so few other tasks"
+				return "the request may have caused that, so it isn't repeated while the service has so few other tasks"
 			}
 		}
 		s.sleep(ctx, s.changed, left)
