@@ -79,9 +79,9 @@ func (p claimPool) withPayouts(payouts DollarClaim) claimPool {
 	return p
 }
 
-// leastCover returns the smallest cover, of at most so much JOULE, with which an overdrawn pool has enough.
-func (p claimPool) leastCover(limit NJ, coverOf func(NJ) DollarClaim) DollarClaim {
-	tooLittle := largest(limit-1, func(amount NJ) bool { return !p.withCover(coverOf(amount)).hasEnough() })
+// leastCover returns the smallest cover with which an overdrawn pool has enough.
+func (p claimPool) leastCover(coverOf func(NJ) DollarClaim) DollarClaim {
+	tooLittle := largest(math.MaxInt64-1, func(amount NJ) bool { return !p.withCover(coverOf(amount)).hasEnough() })
 	return coverOf(tooLittle + 1)
 }
 
@@ -114,6 +114,7 @@ func (f *claimFold) soldWith(dollars NUSD) NJ {
 
 // add folds one more period, and returns the cover that it needs. Payouts that the period can't afford move
 // to the next period. The latest period has none, so the supplier's other JOULE covers what it lacks.
+// An earlier period's stored cover is only an upper bound, because its price may include fines that were in escrow.
 func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) {
 	pool := f.next
 	pool.rateRange = period.rateRange
@@ -126,8 +127,8 @@ func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) 
 	case !pool.isOverdrawn():
 	case isLatest:
 		cover = f.causes.coverFor(pool)
-	default:
-		cover = pool.leastCover(period.cover.Amount, period.cover.part)
+	case !period.cover.isEmpty():
+		cover = f.causes.coverFor(pool).atMost(period.cover)
 	}
 	pool = pool.withCover(cover)
 	collected := pool.spare(period.uncollected)
@@ -153,7 +154,7 @@ func (f *claimFold) add(period *claimPeriod, isLatest bool) (cover DollarClaim) 
 	f.sold += outcome.sold
 	f.next = claimPool{
 		earned:   outcome.left,
-		deducted: pool.deducted.minus(pool.earned),
+		deducted: outcome.lacking,
 		released: max(0, outcome.released-cover.Amount),
 		payouts:  pool.payouts.minus(paid),
 	}
@@ -200,7 +201,7 @@ func (d *deductions) coverFor(pool claimPool) DollarClaim {
 	if price.rate() == 0 {
 		price = DollarClaim{Amount: nano, Dollars: pool.lowest}
 	}
-	cover := pool.leastCover(math.MaxInt64, func(amount NJ) DollarClaim {
+	cover := pool.leastCover(func(amount NJ) DollarClaim {
 		penalties := d.penalties.part(amount)
 		return penalties.plus(price.times(int64(amount-penalties.Amount), int64(price.Amount)))
 	})

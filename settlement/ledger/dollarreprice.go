@@ -82,8 +82,11 @@ func (l *Ledger) saveBook(b *claimBook) {
 	current := l.withPending(b)
 	payouts := current.fold().last.payouts
 	b.latest().paysEarlier = payouts != current.latest().payouts
+	// A void can raise a cover: without a cheap fine, an expensive one finds more claimed JOULE, and takes more USD.
+	ifVoided := b.with(l.openSales(b.supplier))
+	ifVoided.fold()
 	for i := range b.periods {
-		b.periods[i].cover = current.periods[i].cover
+		b.periods[i].cover = current.periods[i].cover.atLeast(ifVoided.periods[i].cover)
 	}
 	s := l.suppliers.edit(int(b.supplier))
 	if b.fromStake > 0 { // forget what the supplier has withdrawn or staked again
@@ -98,7 +101,7 @@ func (l *Ledger) saveBook(b *claimBook) {
 	s.recent.earned = DollarClaim{}
 	p := current.latest()
 	s.recent.number = p.number
-	if !payouts.isEmpty() || !p.cover.isEmpty() || !p.uncollected.isEmpty() {
+	if !payouts.isEmpty() || !b.latest().cover.isEmpty() || !p.uncollected.isEmpty() {
 		s.recent.number = p.number + 1 // later earnings must not change these
 	}
 	claim := l.claimOf(b)

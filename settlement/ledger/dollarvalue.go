@@ -21,6 +21,14 @@ func (c DollarClaim) plus(more DollarClaim) DollarClaim {
 	return DollarClaim{Amount: NJ(addSat(int64(c.Amount), int64(more.Amount))), Dollars: plus(c.Dollars, more.Dollars)}
 }
 
+func (c DollarClaim) atMost(most DollarClaim) DollarClaim {
+	return DollarClaim{Amount: min(c.Amount, most.Amount), Dollars: min(c.Dollars, most.Dollars)}
+}
+
+func (c DollarClaim) atLeast(least DollarClaim) DollarClaim {
+	return DollarClaim{Amount: max(c.Amount, least.Amount), Dollars: max(c.Dollars, least.Dollars)}
+}
+
 // jouleOf returns the JOULE of so many of a claim's USD, rounded up.
 func (c DollarClaim) jouleOf(dollars NUSD) NJ {
 	switch {
