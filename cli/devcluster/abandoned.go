@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-
-	"github.com/joulecloud/joule/driver/cgroup"
 )
 
 // ownerFile says in a cluster's directory which process it is of. A pid alone
@@ -50,22 +48,7 @@ func endAbandoned(dir string) error {
 
 // removeCluster ends the processes of the cluster in dir, and removes its mounts, cgroups and files.
 func removeCluster(dir string) error {
-	// Shims and tasks hold the task's log files open; their cgroups are named
-	// as their directories are.
-	err := killBelow(dir)
-	tasks, _ := filepath.Glob(filepath.Join(dir, "*", "hostd", "tasks", "*"))
-	for _, t := range tasks {
-		groups, _ := filepath.Glob("/sys/fs/cgroup/*/joule/" + filepath.Base(t))
-		more, _ := filepath.Glob("/sys/fs/cgroup/joule/" + filepath.Base(t))
-		for _, g := range append(groups, more...) {
-			pids, _ := cgroup.Pids(g)
-			for _, pid := range pids {
-				_ = syscall.Kill(pid, syscall.SIGKILL) // it may have ended
-			}
-			_ = os.Remove(g) // refused until its last process is gone
-		}
-	}
-	if err := errors.Join(err, removeMounts(dir)); err != nil {
+	if err := errors.Join(killBelow(dir), removeTaskGroups(dir), removeMounts(dir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

@@ -50,7 +50,7 @@ func (c *Cluster) Stop() error {
 			errs = append(errs, s.Link.close())
 		}
 	}
-	errs = append(errs, killBelow(c.cfg.Dir), removeMounts(c.cfg.Dir), c.removeCgroups())
+	errs = append(errs, killBelow(c.cfg.Dir), removeTaskGroups(c.cfg.Dir), removeMounts(c.cfg.Dir), c.removeCgroups())
 	return errors.Join(errs...)
 }
 
@@ -163,7 +163,7 @@ func (c *Cluster) removeCgroups() error {
 		}
 		for i := len(dirs) - 1; i >= 0; i-- {
 			if filepath.Base(p) == "joule" && dirs[i] != p {
-				continue // a task's: hostd removes it
+				continue // a task's, of some other hostd
 			}
 			if err := os.Remove(dirs[i]); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
 				return err

@@ -45,7 +45,7 @@ var (
 // heavyPlaces is how many places a heavy test's cluster takes. Any other cluster takes one.
 const heavyPlaces = 2
 
-var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts or network namespaces; no other cluster may start meanwhile")
+var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts, cgroups or network namespaces; no other cluster may start meanwhile")
 
 func TestMain(m *testing.M) {
 	if config := os.Getenv(simulatorVariable); config != "" {
@@ -79,11 +79,13 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// machineEntries lists the hosts' directories for mounts, and the network namespaces of Nomad's allocations.
+// machineEntries lists the hosts' directories for mounts, the tasks' cgroups, and the network namespaces of Nomad's allocations.
 func machineEntries() []string {
 	hosts, _ := filepath.Glob("/run/joule/????????????")
 	namespaces, _ := filepath.Glob("/run/netns/????????-????-*")
-	return slices.Concat(hosts, namespaces)
+	groupsV2, _ := filepath.Glob("/sys/fs/cgroup/joule/*/cgroup.procs")
+	groupsV1, _ := filepath.Glob("/sys/fs/cgroup/memory/joule/*/cgroup.procs")
+	return slices.Concat(hosts, namespaces, groupsV2, groupsV1)
 }
 
 func setFlag(name, value string) {
