@@ -50,7 +50,7 @@ func Repeat(job *api.Job, n uint32) {
 		task.Config["log_keep"] = detachedLogKeep
 		task.Constrain(jobspec.Require("apps", ">=", "1"))
 	}
-	if constrains(task, "input_fallback") && !constrains(task, "refuses_bucket") { // no client sends /in now
+	if constrains(task, "input_fallback") && !constrains(task, "refuses_bucket") { // a retry is detached, so /in must come from the bucket
 		task.Constrain(jobspec.Require("refuses_bucket", "!=", "true"))
 	}
 }

@@ -35,7 +35,7 @@ func (s *service) awaitRepeat(ctx context.Context, tried []uint64, broke bool, w
 		default:
 			left = s.restartWait() - waited - time.Since(began)
 			if left <= 0 || spares == 0 {
-				return "the request may have caused that, so it isn't repeated while the service has so few other tasks"
+				return "the request may have caused the failure, so it isn't repeated while the service has so few other tasks"
 			}
 		}
 		s.sleep(ctx, s.changed, left)
