@@ -13,7 +13,7 @@ import (
 const killTimeout = 10 * time.Second
 
 // removeTaskGroups kills the tasks that the hosts in dir still have, and removes their cgroups.
-// A hostd that was killed leaves them, and they are named as the tasks' directories are.
+// A killed hostd leaves these cgroups behind. Each has the name of its task's directory.
 func removeTaskGroups(dir string) error {
 	machine, err := cgroup.Detect(cgroup.DefaultRoot)
 	if err != nil {
