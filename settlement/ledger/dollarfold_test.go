@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -40,17 +41,18 @@ func isNearInUSD(a, b ledger.NUSD) bool { return max(a-b, b-a) <= 1000 }
 func TestM19_AFineInEscrowDoesNotPriceAnother(t *testing.T) {
 	const afterCheapFine, afterMiddleFine, afterExpensiveFine = 91_875 * usd / 1000, 7840 * cent, 49 * usd
 	for script, want := range map[string]ledger.NUSD{
-		"X125 f4000 X1000 e5000 L1000":               afterCheapFine,
-		"X125 f4000 X1000 e5000 L1000 V5000":         afterCheapFine,
-		"X1000 e5000 X125 f4000 L1000 V5000":         afterCheapFine,
-		"X1000 f4000 X125 e5000 L1000":               afterExpensiveFine,
-		"X1000 f4000 X125 e5000 L1000 V5000":         afterExpensiveFine,
-		"X125 f4000 X1000 R1 E1 L1000 V1":            afterCheapFine,
-		"X400 f4000 X125 e30 L1000":                  afterMiddleFine,
-		"X125 e30 X400 f4000 L1000 V30":              afterMiddleFine,
-		"X125 f4000 X1000 f5000 L1000":               afterExpensiveFine,
-		"X125 f400 e401 L125 X400 f4000 L1000 V401":  afterExpensiveFine,
-		"X125 f4000 X1000 e5000 s30 L1000 V5000 N30": afterCheapFine,
+		"X125 f4000 X1000 e5000 L1000":                            afterCheapFine,
+		"X125 f4000 X1000 e5000 L1000 V5000":                      afterCheapFine,
+		"X1000 e5000 X125 f4000 L1000 V5000":                      afterCheapFine,
+		"X1000 f4000 X125 e5000 L1000":                            afterExpensiveFine,
+		"X1000 f4000 X125 e5000 L1000 V5000":                      afterExpensiveFine,
+		"X125 f4000 X1000 R1 E1 L1000 V1":                         afterCheapFine,
+		"X400 f4000 X125 e30 L1000":                               afterMiddleFine,
+		"X125 e30 X400 f4000 L1000 V30":                           afterMiddleFine,
+		"X125 e4000 L400 X500 f20000 L125 L125 X1000 f1200 L1000": afterExpensiveFine,
+		"X125 f4000 X1000 f5000 L1000":                            afterExpensiveFine,
+		"X125 f400 e401 L125 X400 f4000 L1000 V401":               afterExpensiveFine,
+		"X125 f4000 X1000 e5000 s30 L1000 V5000 N30":              afterCheapFine,
 	} {
 		got := overdrawnTrader(t, parseTrade(script)).recomputedClaim()
 		if !isNearInUSD(got.Dollars, want) || got.Amount != 490*joule {
@@ -59,19 +61,39 @@ func TestM19_AFineInEscrowDoesNotPriceAnother(t *testing.T) {
 	}
 }
 
-// Other JOULE has paid for the fines of the first period. What is deducted from it later goes to the last lease.
+// Other JOULE has paid for the fines of the first period. A later deduction from that period takes the last lease's earnings.
 func TestM19_ALaterDeductionDoesNotGrowACover(t *testing.T) {
-	for script, cents := range map[string]ledger.NUSD{
-		"L1000 X400 f4000 X125 f20001 L500 C1":               0,
-		"L1000 X125 f20000 X1000 f1001 L1000 R1 F1":          0,
-		"X125 f4000 X1000 f490 L1000 C1":                     0,
-		"L1000 L1000 f20000 L1000 C1 X125 R2 E2 V2 R3 E3 V3": 0,
+	for _, script := range []string{
+		"L1000 X400 f4000 X125 f20001 L500 C1",
+		"L1000 X125 f20000 X1000 f1001 L1000 R1 F1",
+		"X125 f4000 X1000 f490 L1000 C1",
+		"L1000 L1000 f20000 L1000 C1 X125 R2 E2 V2 R3 E3 V3",
 	} {
-		events := parseTrade("L1000 " + script)[1:]
+		events := parseTrade("L1000 " + script)[1:] // overdrawnTrader has played lease 1
 		got := overdrawnTrader(t, events).recomputedClaim().Dollars
-		if (got+100)/cent != cents {
-			t.Errorf("%s: the claim is %d nUSD, want %d cents", script, got, cents)
+		if !isNearInUSD(got, 0) {
+			t.Errorf("%s: the claim is %d nUSD, want 0", script, got)
 		}
+	}
+}
+
+// The fines take all USD before the 131 leases, which begin more periods than the ledger keeps.
+func TestM20_AFineInEscrowKeepsItsPeriod(t *testing.T) {
+	for _, script := range []string{"X1000 e1000", "X1000 f4000 X125 e4000", "S1 L1000 e2000"} {
+		s := overdrawnTrader(t, parseTrade(script+strings.Repeat(" L1000 S1", 131)))
+		s.wait(8)
+		got := s.recomputedClaim().Dollars
+		if !isNearInUSD(got, 131*48*usd) {
+			t.Errorf("%s: the claim is %d nUSD, want 131 times 48 USD", script, got)
+		}
+	}
+}
+
+func TestM20_IfEveryPeriodHasAFineInEscrowTheOldestMovesWithItsCover(t *testing.T) {
+	s := overdrawnTrader(t, parseTrade(strings.Repeat("X1000 e1000 L1000 ", 131)))
+	s.wait(8)
+	if got := s.recomputedClaim().Dollars; !isNearInUSD(got, 49*usd) {
+		t.Errorf("the claim is %d nUSD, want the last lease's 49 USD", got)
 	}
 }
 

@@ -145,6 +145,8 @@ func (b *claimBook) dropPeriod(current *claimBook) {
 	weight := func(p *claimPeriod) NUSD {
 		return plus(p.payouts.Dollars, worth(int64(p.payouts.Amount), p.highest)) / NUSD(max(1, b.latest().number-p.number))
 	}
+	// In the next period, a fine in escrow would take later earnings. So the oldest period stays if another can go.
+	keepsOldest := current.periods[0].deductions != b.periods[0].deductions
 	var least int
 	var taken DollarClaim
 	var sold NJ
@@ -154,7 +156,8 @@ func (b *claimBook) dropPeriod(current *claimBook) {
 		f.add(p, false)
 		isSettled := p.deductions == b.periods[i].deductions && p.cover.isEmpty() && p.uncollected.isEmpty()
 		paysForItself := before.next.payouts.isEmpty() && f.next.payouts.isEmpty() && f.next.released == before.next.released
-		if isSettled && paysForItself && weight(p) < weight(&current.periods[least]) {
+		isBetter := least == 0 && keepsOldest || weight(p) < weight(&current.periods[least])
+		if isSettled && paysForItself && isBetter {
 			least = i
 			paid := before
 			paid.add(&b.periods[i], false) // without open sales, which move to the next period

@@ -58,6 +58,9 @@ func (l *Ledger) withSalesAndFines(b *claimBook, more ...claimChange) *claimBook
 	return b.with(append(changes, more...))
 }
 
+// withSales returns a copy of a book that has the open sales.
+func (l *Ledger) withSales(b *claimBook) *claimBook { return b.with(l.openSales(b.supplier)) }
+
 // dueBack returns the JOULE that sales owe their supplier after some more changes. It is negative if they must take more.
 func (l *Ledger) dueBack(b *claimBook, more ...claimChange) NJ {
 	if b == nil {
@@ -69,7 +72,7 @@ func (l *Ledger) dueBack(b *claimBook, more ...claimChange) NJ {
 // claimOf returns the claim for which the treasury must keep USD. It leaves out fines in escrow and open withdrawals
 // in JOULE, which may still be undone.
 func (l *Ledger) claimOf(b *claimBook) DollarClaim {
-	claim := b.with(l.openSales(b.supplier)).fold().claim()
+	claim := l.withSales(b).fold().claim()
 	return claim.minus(DollarClaim{Amount: max(0, l.dueBack(b))})
 }
 
@@ -82,8 +85,8 @@ func (l *Ledger) saveBook(b *claimBook) {
 	current := l.withPending(b)
 	payouts := current.fold().last.payouts
 	b.latest().paysEarlier = payouts != current.latest().payouts
-	// A void can raise a cover: without a cheap fine, an expensive one finds more claimed JOULE, and takes more USD.
-	ifVoided := b.with(l.openSales(b.supplier))
+	// Voiding a cheap fine can raise a cover: an expensive fine then finds more claimed JOULE, and takes more USD.
+	ifVoided := l.withSales(b)
 	ifVoided.fold()
 	for i := range b.periods {
 		b.periods[i].cover = current.periods[i].cover.atLeast(ifVoided.periods[i].cover)
