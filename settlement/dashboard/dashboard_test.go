@@ -28,7 +28,7 @@ func (b browser) crawl() int {
 	b.Helper()
 	seen := map[string]bool{"/capacity": true} // which needs Nomad
 	for queue := []string{"/"}; len(queue) > 0; queue = queue[1:] {
-		a := b.get(queue[0]).has(http.StatusOK, "")
+		a := b.getOnceSealed(queue[0]).has(http.StatusOK, "")
 		if !strings.HasPrefix(a.Header.Get("Content-Type"), "text/html") {
 			continue
 		}

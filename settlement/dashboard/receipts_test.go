@@ -2,6 +2,7 @@ package dashboard_test
 
 import (
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -9,6 +10,19 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 )
+
+// getOnceSealed is get for a page that may have receipts. A server seals its journal in the background, with
+// pauses, and refuses receipts until it has caught up. That can take a busy machine longer than a query waits.
+func (b browser) getOnceSealed(path string) answer {
+	deadline := time.Now().Add(time.Minute)
+	for {
+		a := b.get(path)
+		isBehind := a.StatusCode == http.StatusServiceUnavailable && strings.Contains(a.text, "has no receipts now")
+		if !isBehind || time.Now().After(deadline) {
+			return a
+		}
+	}
+}
 
 func TestReceiptDownloads(t *testing.T) {
 	s := newSite(t, withHistory)
@@ -19,10 +33,7 @@ func TestReceiptDownloads(t *testing.T) {
 	}
 	policy := must(receipt.ParsePolicy([]byte(must(state, err).Policy)))
 	verify := func(b browser, path string) *receipt.Verified {
-		file := b.get(path)
-		for deadline := time.Now().Add(time.Minute); file.StatusCode == http.StatusServiceUnavailable && time.Now().Before(deadline); {
-			file = b.get(path)
-		}
+		file := b.getOnceSealed(path)
 		return must(receipt.Verify([]byte(file.has(http.StatusOK, "joule receipt v1").text), policy))
 	}
 
@@ -39,7 +50,7 @@ func TestReceiptDownloads(t *testing.T) {
 	if v := verify(customer, "/leases/1/receipt"); v.Documents[0].Lease.HostSigned != receipt.SignedAll {
 		t.Errorf("got %+v", v.Documents[0].Lease)
 	}
-	customer.get("/leases/5/receipt").has(http.StatusNotFound, "L5 has no receipt") // it is orbit's
+	customer.getOnceSealed("/leases/5/receipt").has(http.StatusNotFound, "L5 has no receipt") // it is orbit's
 	customer.get("/customers/orbit/receipts/"+month).has(http.StatusForbidden, "")
 	customer.get("/customers/acme/receipts/soon").has(http.StatusBadRequest, "want a month")
 	supplier.get("/customers/acme/receipts/"+month).has(http.StatusBadRequest, "")
