@@ -145,7 +145,7 @@ func (b *claimBook) dropPeriod(current *claimBook) {
 	weight := func(p *claimPeriod) NUSD {
 		return plus(p.payouts.Dollars, worth(int64(p.payouts.Amount), p.highest)) / NUSD(max(1, b.latest().number-p.number))
 	}
-	// In the next period, a fine in escrow would take later earnings. So the oldest period stays if another can go.
+	// If the oldest period has a fine in escrow, drop another if possible. In the next period, the fine would take later earnings.
 	keepsOldest := current.periods[0].deductions != b.periods[0].deductions
 	var least int
 	var taken DollarClaim
