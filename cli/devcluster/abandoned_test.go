@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -134,5 +135,40 @@ func TestProcessesThatStartDuringACleanUpAreEndedToo(t *testing.T) {
 	testkit.NoError(t, r.SetReadDeadline(time.Now().Add(10*time.Second)))
 	if _, err := io.ReadAll(r); err != nil {
 		t.Errorf("a process still has the pipe open: %v", err)
+	}
+}
+
+// A cluster that starts reads the owner files of the others, and several processes may remove one directory at once.
+func TestACleanUpSparesProcessesThatOnlyRead(t *testing.T) {
+	for _, c := range []struct {
+		name, file string
+		flag       int
+		want       unix.Signal
+	}{
+		{"reads the owner", ownerFile, os.O_RDONLY, unix.SIGTERM},
+		{"lists a directory", "logs", os.O_RDONLY, unix.SIGTERM},
+		{"reads a log", "logs/nomad", os.O_RDONLY, unix.SIGTERM},
+		{"writes a log", "logs/nomad", os.O_WRONLY, unix.SIGKILL},
+		{"reads and writes", "logs/nomad", os.O_RDWR, unix.SIGKILL},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			testkit.NoError(t, claim(dir))
+			testkit.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))
+			testkit.NoError(t, os.WriteFile(filepath.Join(dir, "logs", "nomad"), nil, 0o600))
+			file := testkit.Must(os.OpenFile(filepath.Join(dir, c.file), c.flag, 0))
+			other := exec.Command("sleep", "600")
+			other.Stdin = file
+			testkit.NoError(t, errors.Join(other.Start(), file.Close()))
+
+			err := removeCluster(dir)
+			_ = other.Process.Signal(unix.SIGTERM) // it may have been killed
+			_ = other.Wait()                       // its status is checked below
+			testkit.NoError(t, err)
+			status, _ := other.ProcessState.Sys().(syscall.WaitStatus)
+			if status.Signal() != c.want {
+				t.Errorf("the other process got the signal %q, want %q", status.Signal(), c.want)
+			}
+		})
 	}
 }

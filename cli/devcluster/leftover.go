@@ -10,10 +10,10 @@ import (
 	"syscall"
 )
 
-// killBelow ends every process that still has a file below dir open, or dir on
-// its command line or as its place for temporary files. Only the cluster uses dir,
-// so they are ours: the log collector of an agent that was killed, a shim whose
-// hostd is gone.
+// killBelow ends every process that still has a file below dir open for writing, or dir on
+// its command line or as its place for temporary files. Such a process is the
+// cluster's: the log collector of an agent that was killed, a shim whose hostd is gone.
+// One that only reads may belong to another cluster, which looks for abandoned ones.
 func killBelow(dir string) error {
 	// A process may start another during the search, as the plugin does when hostd is killed.
 	killed := map[int]bool{}
@@ -58,9 +58,15 @@ func uses(proc, dir string) bool {
 	}
 	fds, _ := filepath.Glob(filepath.Join(proc, "fd", "*"))
 	for _, fd := range fds {
-		if to, err := os.Readlink(fd); err == nil && strings.HasPrefix(to, dir+"/") {
+		if to, err := os.Readlink(fd); err == nil && strings.HasPrefix(to, dir+"/") && isOpenForWriting(fd) {
 			return true
 		}
 	}
 	return false
+}
+
+// isOpenForWriting takes a link in /proc/PID/fd. Its permissions show how the file was opened.
+func isOpenForWriting(fd string) bool {
+	link, err := os.Lstat(fd)
+	return err == nil && link.Mode()&0o200 != 0
 }
