@@ -224,7 +224,7 @@ func (o *Observer) remove() error {
 		errs = append(errs, unix.Rmdir(o.instance))
 	}
 	if o.mounted != "" {
-		errs = append(errs, unix.Unmount(o.mounted, 0), os.Remove(o.mounted))
+		errs = append(errs, unix.Unmount(o.mounted, unix.MNT_DETACH), os.Remove(o.mounted))
 	}
 	return errors.Join(errs...)
 }
