@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"syscall"
 	"testing"
 	"time"
@@ -139,7 +140,7 @@ func TestProcessesThatStartDuringACleanUpAreEndedToo(t *testing.T) {
 }
 
 // A cluster that starts reads the owner files of the others, and several processes may remove one directory at once.
-func TestACleanUpSparesProcessesThatOnlyRead(t *testing.T) {
+func TestACleanUpIgnoresFilesThatAreOpenOnlyForReading(t *testing.T) {
 	for _, c := range []struct {
 		name, file string
 		flag       int
@@ -170,5 +171,27 @@ func TestACleanUpSparesProcessesThatOnlyRead(t *testing.T) {
 				t.Errorf("the other process got the signal %q, want %q", status.Signal(), c.want)
 			}
 		})
+	}
+}
+
+// A starting cluster closes an owner file, and a socket takes its descriptor's number. Sockets are open for writing.
+func TestAReusedDescriptorDoesNotCountAsWritten(t *testing.T) {
+	dir := t.TempDir()
+	testkit.NoError(t, claim(dir))
+	other := testkit.Must(unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))
+	t.Cleanup(func() { testkit.NoError(t, unix.Close(other)) })
+	for range 500 {
+		fd := testkit.Must(unix.Open(filepath.Join(dir, ownerFile), unix.O_RDONLY|unix.O_CLOEXEC, 0))
+		reused := make(chan error, 1)
+		go func() { reused <- unix.Dup3(other, fd, unix.O_CLOEXEC) }()
+		counted := false
+		for len(reused) == 0 && !counted {
+			counted = writesBelow(fmt.Sprint("/proc/self/fd/", fd), dir)
+			runtime.Gosched()
+		}
+		testkit.NoError(t, <-reused, unix.Close(fd))
+		if counted {
+			t.Fatal("the file counts as open for writing")
+		}
 	}
 }

@@ -5,15 +5,16 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 )
 
 // killBelow ends every process that still has a file below dir open for writing, or dir on
-// its command line or as its place for temporary files. Such a process is the
-// cluster's: the log collector of an agent that was killed, a shim whose hostd is gone.
-// One that only reads may belong to another cluster, which looks for abandoned ones.
+// its command line or as its place for temporary files. Examples are the log collector of an
+// agent that was killed, and a shim whose hostd is gone. A file that is open only for reading
+// doesn't count, because a starting cluster reads the directories of the others.
 func killBelow(dir string) error {
 	// A process may start another during the search, as the plugin does when hostd is killed.
 	killed := map[int]bool{}
@@ -57,16 +58,21 @@ func uses(proc, dir string) bool {
 		return true
 	}
 	fds, _ := filepath.Glob(filepath.Join(proc, "fd", "*"))
-	for _, fd := range fds {
-		if to, err := os.Readlink(fd); err == nil && strings.HasPrefix(to, dir+"/") && isOpenForWriting(fd) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(fds, func(fd string) bool { return writesBelow(fd, dir) })
 }
 
-// isOpenForWriting takes a link in /proc/PID/fd. Its permissions show how the file was opened.
-func isOpenForWriting(fd string) bool {
+// writesBelow reports whether fd, a link in /proc/PID/fd, is a file below dir that is open for writing.
+func writesBelow(fd, dir string) bool {
+	file, err := os.Readlink(fd)
+	if err != nil || !strings.HasPrefix(file, dir+"/") {
+		return false
+	}
+	// The link's permissions show how the file was opened.
 	link, err := os.Lstat(fd)
-	return err == nil && link.Mode()&0o200 != 0
+	if err != nil || link.Mode()&0o200 == 0 {
+		return false
+	}
+	// The process may have closed the file meanwhile, and used its number for another.
+	again, err := os.Readlink(fd)
+	return err == nil && again == file
 }

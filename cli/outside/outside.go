@@ -224,6 +224,7 @@ func (o *Observer) remove() error {
 		errs = append(errs, unix.Rmdir(o.instance))
 	}
 	if o.mounted != "" {
+		// A starting cluster looks into every joule-* directory, which keeps the mount busy for a moment.
 		errs = append(errs, unix.Unmount(o.mounted, unix.MNT_DETACH), os.Remove(o.mounted))
 	}
 	return errors.Join(errs...)
