@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/receipt"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 )
@@ -14,14 +15,14 @@ import (
 // getOnceSealed is get for a page that may have receipts. A server seals its journal in the background, with
 // pauses, and refuses receipts until it has caught up. That can take a busy machine longer than a query waits.
 func (b browser) getOnceSealed(path string) answer {
-	deadline := time.Now().Add(time.Minute)
-	for {
-		a := b.get(path)
+	b.Helper()
+	var a answer
+	testkit.Until(b.T, time.Minute, "the receipts of "+path, func() bool {
+		a = b.get(path)
 		isBehind := a.StatusCode == http.StatusServiceUnavailable && strings.Contains(a.text, "has no receipts now")
-		if !isBehind || time.Now().After(deadline) {
-			return a
-		}
-	}
+		return !isBehind
+	})
+	return a
 }
 
 func TestReceiptDownloads(t *testing.T) {
