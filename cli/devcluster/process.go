@@ -156,6 +156,7 @@ func (p *Process) startedPid() int {
 
 // Family are the processes that this one and its earlier runs started, and theirs,
 // as far as these keep their environment: an agent's plugin outlives it.
+// An agent's family includes hostd, but no shim, relay or task.
 func (p *Process) Family() []int {
 	own, guard := p.Pid(), p.startedPid()
 	var pids []int

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -339,7 +340,9 @@ func full(t *testing.T, dir string, wait time.Duration) {
 // another boot's.
 func reboot(t *testing.T, h *devcluster.Host, tasks []*member) {
 	t.Helper()
-	all := append(h.Agent.Family(), hostdPid(t, h))
+	hostd := hostdPid(t, h)
+	all := slices.DeleteFunc(h.Agent.Family(), func(pid int) bool { return pid == hostd })
+	all = append(all, hostd) // after the plugin, which would start another
 	if err := h.Agent.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -45,22 +45,26 @@ func TestSilentHostIsReplaced(t *testing.T) {
 			if lease.Host != h.Name {
 				t.Fatalf("the task runs on %s, want %s", lease.Host, h.Name)
 			}
-			stopped := []int{hostdPid(t, h)}
+			hostd := hostdPid(t, h)
+			stopped := []int{hostd}
 			if !tt.lives {
 				stopped = append(stopped, h.Agent.Family()...)
 			}
-			resume := func() {
+			// A program that hostd runs may have ended since Family listed it.
+			signalAll := func(sig syscall.Signal) {
 				for _, pid := range stopped {
-					if err := syscall.Kill(pid, syscall.SIGCONT); err != nil && !errors.Is(err, syscall.ESRCH) {
+					if err := syscall.Kill(pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 						t.Error(err)
 					}
 				}
+			}
+			resume := func() {
+				signalAll(syscall.SIGCONT)
 				stopped = nil
 			}
 			defer resume()
-			for _, pid := range stopped {
-				kill(t, pid, syscall.SIGSTOP)
-			}
+			kill(t, hostd, syscall.SIGSTOP)
+			signalAll(syscall.SIGSTOP)
 			silent := time.Now()
 			second := f.replacement(t, job, first)
 			if l := f.running(t, second); l.Host == h.Name {

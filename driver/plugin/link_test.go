@@ -53,9 +53,12 @@ func TestHostdIsStartedOnceAndDetached(t *testing.T) {
 	b, _ := os.ReadFile(filepath.Join(h.dir, "starts"))
 	_, env, _ := strings.Cut(strings.TrimSpace(string(b)), " ")
 	for kv := range strings.SplitSeq(env, ",") {
-		if name, _, _ := strings.Cut(kv, "="); name != "PATH" && name != "HOME" {
+		if name, _, _ := strings.Cut(kv, "="); name != "PATH" && name != "HOME" && name != "TMPDIR" {
 			t.Errorf("got %q in hostd's environment", kv)
 		}
+	}
+	if want := "TMPDIR=" + os.TempDir(); !slices.Contains(strings.Split(env, ","), want) {
+		t.Errorf("got %q as hostd's environment, want %q in it", env, want)
 	}
 	if cwd, err := os.Readlink(filepath.Join("/proc", strings.Fields(string(b))[0], "cwd")); err != nil || cwd != "/" {
 		t.Errorf("got working directory %q, %v, want /", cwd, err)

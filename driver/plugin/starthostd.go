@@ -19,7 +19,7 @@ const defaultPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 func logPath(s settings) string { return filepath.Join(s.dataDir, "hostd.log") }
 
 // startHostd starts hostd so that it outlives the plugin and the agent: own
-// session, own log file, nothing of the agent's environment but PATH and HOME.
+// session, own log file, and only those variables of the agent that hostdEnv selects.
 // The channel yields its exit status once.
 func startHostd(s settings) (<-chan error, error) {
 	if err := os.MkdirAll(s.dataDir, 0o700); err != nil {
@@ -47,16 +47,14 @@ func startHostd(s settings) (<-chan error, error) {
 	return exited, nil
 }
 
+// hostdEnv selects hostd's environment. With TMPDIR, its temporary files lie beside the plugin's.
 func hostdEnv(getenv func(string) string) []string {
 	path := getenv("PATH")
 	if path == "" {
 		path = defaultPath
 	}
 	env := []string{"PATH=" + path}
-	if home := getenv("HOME"); home != "" {
-		env = append(env, "HOME="+home)
-	}
-	for _, name := range keepalive.ProxyVariables {
+	for _, name := range append([]string{"HOME", "TMPDIR"}, keepalive.ProxyVariables...) {
 		if value := getenv(name); value != "" {
 			env = append(env, name+"="+value)
 		}
