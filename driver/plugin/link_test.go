@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/nomadplugin"
+	"github.com/joulecloud/joule/keepalive"
 )
 
 // startingDriver starts hostd itself: the test binary, as a process of its own.
@@ -28,6 +29,9 @@ func startingDriver(t *testing.T, h host) *Driver {
 
 func TestHostdIsStartedOnceAndDetached(t *testing.T) {
 	t.Setenv("AWS_CA_BUNDLE", "/nonexistent")
+	for _, name := range keepalive.ProxyVariables {
+		t.Setenv(name, "") // hostd would get this machine's
+	}
 	h := newHost(t)
 	d := startingDriver(t, h)
 	if got := h.starts(t); len(got) != 0 {
