@@ -1,6 +1,7 @@
 package dashboard_test
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -17,10 +18,12 @@ import (
 func (b browser) getOnceSealed(path string) answer {
 	b.Helper()
 	var a answer
-	testkit.Until(b.T, time.Minute, "the receipts of "+path, func() bool {
+	testkit.Eventually(b.T, time.Minute, "the receipts of "+path, func() error {
 		a = b.get(path)
-		isBehind := a.StatusCode == http.StatusServiceUnavailable && strings.Contains(a.text, "has no receipts now")
-		return !isBehind
+		if a.StatusCode == http.StatusServiceUnavailable && strings.Contains(a.text, "has no receipts now") {
+			return errors.New(a.text)
+		}
+		return nil
 	})
 	return a
 }
