@@ -174,6 +174,50 @@ func TestACleanUpIgnoresFilesThatAreOpenOnlyForReading(t *testing.T) {
 	}
 }
 
+// A user may follow a log with tail -f, or give a file of the cluster to another program.
+func TestACleanUpIgnoresAProcessThatOnlyNamesAFile(t *testing.T) {
+	dir := t.TempDir()
+	log := filepath.Join(dir, "log")
+	testkit.WriteFile(t, log, "a line\n")
+	tail := exec.Command("tail", "-f", log)
+	out := testkit.Must(tail.StdoutPipe())
+	testkit.NoError(t, tail.Start())
+	testkit.Must(out.Read(make([]byte, 1)))
+
+	err := removeCluster(dir)
+	_ = tail.Process.Signal(unix.SIGTERM) // it may have been killed
+	_ = tail.Wait()                       // its status is checked below
+	testkit.NoError(t, err)
+	status, _ := tail.ProcessState.Sys().(syscall.WaitStatus)
+	if status.Signal() != unix.SIGTERM {
+		t.Errorf("tail got the signal %q from the clean-up", status.Signal())
+	}
+}
+
+// A task without a container has neither the cluster's TMPDIR nor a cgroup, and need not write to any file.
+func TestACleanUpEndsTheChildrenOfADaemon(t *testing.T) {
+	dir := t.TempDir()
+	log := testkit.Must(os.Create(dir + "/log"))
+	r, w, err := os.Pipe()
+	testkit.NoError(t, err)
+	daemon := exec.Command("sh", "-c", "sh -c 'echo; exec sleep 600' 2>&1 & wait")
+	daemon.Stdout, daemon.Stderr = w, log
+	daemon.SysProcAttr = &unix.SysProcAttr{Setpgid: true}
+	testkit.NoError(t, errors.Join(daemon.Start(), w.Close(), log.Close()))
+	t.Cleanup(func() {
+		_ = unix.Kill(-daemon.Process.Pid, unix.SIGKILL)
+		_ = daemon.Wait()
+		_ = r.Close()
+	})
+
+	testkit.Must(r.Read(make([]byte, 1)))
+	testkit.NoError(t, killBelow(dir))
+	testkit.NoError(t, r.SetReadDeadline(time.Now().Add(10*time.Second)))
+	if _, err := io.ReadAll(r); err != nil {
+		t.Errorf("the child still has the pipe open: %v", err)
+	}
+}
+
 // A starting cluster closes an owner file, and a socket takes its descriptor's number. Sockets are open for writing.
 func TestAReusedDescriptorDoesNotCountAsWritten(t *testing.T) {
 	dir := t.TempDir()

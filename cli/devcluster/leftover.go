@@ -11,10 +11,8 @@ import (
 	"syscall"
 )
 
-// killBelow ends every process that still has a file below dir open for writing, or dir on
-// its command line or as its place for temporary files. Examples are the log collector of an
-// agent that was killed, and a shim whose hostd is gone. A file that is open only for reading
-// doesn't count, because a starting cluster reads the directories of the others.
+// killBelow ends every process that uses dir, with its descendants. Examples are the log
+// collector of an agent that was killed, and a shim whose hostd is gone.
 func killBelow(dir string) error {
 	// A process may start another during the search, as the plugin does when hostd is killed.
 	killed := map[int]bool{}
@@ -28,16 +26,15 @@ func killBelow(dir string) error {
 	}
 }
 
-// killNewBelow kills the processes that use dir and aren't in killed, and adds them to it.
+// killNewBelow kills the processes of dir that aren't in killed, and adds them to it.
 func killNewBelow(dir string, killed map[int]bool) error {
-	var errs []error
-	procs, err := filepath.Glob("/proc/[0-9]*")
+	pids, err := processesOf(dir)
 	if err != nil {
 		return err
 	}
-	for _, proc := range procs {
-		pid, err := strconv.Atoi(filepath.Base(proc))
-		if err != nil || pid == os.Getpid() || killed[pid] || !uses(proc, dir) {
+	var errs []error
+	for _, pid := range pids {
+		if killed[pid] {
 			continue
 		}
 		killed[pid] = true
@@ -48,13 +45,40 @@ func killNewBelow(dir string, killed map[int]bool) error {
 	return errors.Join(errs...)
 }
 
-// uses reports whether a process has to do with dir; one that ends meanwhile
-// has not.
-func uses(proc, dir string) bool {
-	if b, err := os.ReadFile(filepath.Join(proc, "cmdline")); err == nil && strings.Contains(string(b), dir+"/") {
-		return true
+// processesOf returns the processes that use one of dirs, and their descendants. It leaves out this process.
+func processesOf(dirs ...string) ([]int, error) {
+	procs, err := filepath.Glob("/proc/[0-9]*")
+	if err != nil {
+		return nil, err
 	}
-	if b, err := os.ReadFile(filepath.Join(proc, "environ")); err == nil && strings.Contains("\x00"+string(b), "\x00"+tmpVariable+dir+"/") {
+	var pids []int
+	for _, proc := range procs {
+		pid, err := strconv.Atoi(filepath.Base(proc))
+		if err != nil || pid == os.Getpid() {
+			continue
+		}
+		if slices.ContainsFunc(dirs, func(dir string) bool { return uses(proc, dir) }) {
+			pids = append(pids, pid)
+		}
+	}
+	return slices.DeleteFunc(withDescendants(pids), func(pid int) bool { return pid == os.Getpid() }), nil
+}
+
+// uses reports whether dir holds a process's TMPDIR, its program, or a file that it has open for
+// writing. Reading or naming a file doesn't count: users follow the logs, and a starting cluster
+// reads the directories of the others.
+func uses(proc, dir string) bool {
+	environment, _ := os.ReadFile(filepath.Join(proc, "environ")) // a process that has ended has none
+	for variable := range strings.SplitSeq(string(environment), "\x00") {
+		if strings.HasPrefix(variable+"/", tmpVariable+dir+"/") {
+			return true
+		}
+	}
+	// The links in /proc have resolved paths.
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
+		dir = resolved
+	}
+	if program, err := os.Readlink(filepath.Join(proc, "exe")); err == nil && strings.HasPrefix(program, dir+"/") {
 		return true
 	}
 	fds, _ := filepath.Glob(filepath.Join(proc, "fd", "*"))

@@ -15,7 +15,7 @@ import (
 
 // PowerOff kills the host's Nomad client, hostd, shims and tasks at once, as a power failure does.
 func (h *Host) PowerOff() error {
-	daemons, err := h.daemons()
+	daemons, err := processesOf(h.dir, h.Agent.tmp)
 	if err != nil {
 		return err
 	}
@@ -48,21 +48,6 @@ const stopWait = time.Second
 func running(pid int) bool {
 	f := statOf(pid)
 	return len(f) > 0 && f[0] != "T" && f[0] != "Z"
-}
-
-// daemons returns the pids of the host's agent, plugins, hostd and shims.
-func (h *Host) daemons() (pids []int, err error) {
-	procs, err := filepath.Glob("/proc/[0-9]*")
-	for _, proc := range procs {
-		pid, err := strconv.Atoi(filepath.Base(proc))
-		if err != nil || pid == os.Getpid() {
-			continue
-		}
-		if uses(proc, h.dir) || uses(proc, h.Agent.tmp) {
-			pids = append(pids, pid)
-		}
-	}
-	return withDescendants(pids), err // a plugin is recognised only by its parent
 }
 
 // withDescendants returns pids, followed by all their descendants.
