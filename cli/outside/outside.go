@@ -42,7 +42,7 @@ func (r Run) Wall() time.Duration { return r.Exit - r.Exec }
 
 // Observer records scheduler events until it is stopped.
 type Observer struct {
-	mounted  string // where we mounted tracefs; "" if it was there
+	tracefs  *os.File // kept open, because instance is a path through its descriptor
 	instance string
 	pipe     int
 	done     chan struct{}
@@ -63,11 +63,11 @@ func Start() (_ *Observer, err error) {
 			err = errors.Join(err, o.remove())
 		}
 	}()
-	root, err := o.tracefs()
+	o.tracefs, err = openTracefs()
 	if err != nil {
 		return nil, err
 	}
-	o.instance, err = os.MkdirTemp(filepath.Join(root, "instances"), "joule-outside-")
+	o.instance, err = makeInstance(o.tracefs)
 	if err != nil {
 		return nil, fmt.Errorf("make a trace instance: %w", err)
 	}
@@ -89,24 +89,6 @@ func Start() (_ *Observer, err error) {
 	}
 	go o.read()
 	return o, nil
-}
-
-// tracefs finds tracefs or mounts it.
-func (o *Observer) tracefs() (string, error) {
-	for _, root := range []string{"/sys/kernel/tracing", "/sys/kernel/debug/tracing"} {
-		if _, err := os.Stat(filepath.Join(root, "instances")); err == nil {
-			return root, nil
-		}
-	}
-	dir, err := os.MkdirTemp("", "joule-tracefs-")
-	if err != nil {
-		return "", err
-	}
-	if err := unix.Mount("tracefs", dir, "tracefs", 0, ""); err != nil {
-		return "", errors.Join(fmt.Errorf("mount tracefs: %w", err), os.Remove(dir))
-	}
-	o.mounted = dir
-	return dir, nil
 }
 
 func (o *Observer) write(name, value string) error {
@@ -223,9 +205,8 @@ func (o *Observer) remove() error {
 	if o.instance != "" {
 		errs = append(errs, unix.Rmdir(o.instance))
 	}
-	if o.mounted != "" {
-		// A starting cluster looks into every joule-* directory, which keeps the mount busy for a moment.
-		errs = append(errs, unix.Unmount(o.mounted, unix.MNT_DETACH), os.Remove(o.mounted))
+	if o.tracefs != nil {
+		errs = append(errs, o.tracefs.Close())
 	}
 	return errors.Join(errs...)
 }
