@@ -68,13 +68,14 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 	defer timeout.Stop()
 	for {
 		t, changed := ts.find(req)
+		atTimeout := &tunnel.Refused{Reason: tunnel.NotHolder, Message: "it hasn't got this epoch"}
 		switch {
 		case t == nil:
 			return nil, &tunnel.Refused{Reason: tunnel.NoService, Message: "this host has no such lease with a service"}
 		case req.Caller != t.Namespace && t.Namespace != "" && (t.Private || req.Caller != ""): // an older gateway takes every service for public
 			return nil, &tunnel.Refused{Reason: tunnel.NotAllowed, Message: "a private name is for its own customer's tasks"}
-		case t.Epoch == req.Epoch && !t.Runs:
-			return nil, &tunnel.Refused{Reason: tunnel.NotRunning}
+		case t.Epoch == req.Epoch && !t.Runs: // at a start and a thaw, hostd reports the epoch first
+			atTimeout = &tunnel.Refused{Reason: tunnel.NotRunning}
 		case t.Past >= req.Epoch, t.Epoch > req.Epoch, t.Epoch == req.Epoch && t.lapsed():
 			return nil, &tunnel.Refused{Reason: tunnel.NotHolder}
 		case t.Epoch == req.Epoch && t.Draining:
@@ -85,7 +86,7 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 		select {
 		case <-changed:
 		case <-timeout.C:
-			return nil, &tunnel.Refused{Reason: tunnel.NotHolder, Message: "it hasn't got this epoch"}
+			return nil, atTimeout
 		}
 	}
 }
