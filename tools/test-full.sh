@@ -199,6 +199,9 @@ else
 	all_parts
 fi
 
+# No test removes the parent of the tasks' cgroups, because another test may be using it.
+rmdir /sys/fs/cgroup/{,*/}joule 2>/dev/null
+
 echo
 build/bin/gotest costs ${TESTED:+"$TESTED"} "$RESULTS" "$repeats" || status=1
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"

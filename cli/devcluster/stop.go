@@ -131,11 +131,11 @@ func poll(ctx context.Context, what string, check func() error) error {
 	}
 }
 
-// cgroupParents are the directories in which Nomad and hostd keep theirs, in
-// whatever hierarchies this machine has.
+// cgroupParents are the directories in which Nomad keeps its cgroups, in whatever hierarchies this
+// machine has. hostd's parent isn't among them: another process may be making a cgroup below it.
 func cgroupParents() []string {
 	var all []string
-	for _, name := range []string{"nomad", "nomad.slice", "joule"} {
+	for _, name := range []string{"nomad", "nomad.slice"} {
 		for _, pattern := range []string{"/sys/fs/cgroup/" + name, "/sys/fs/cgroup/*/" + name} {
 			found, _ := filepath.Glob(pattern)
 			all = append(all, found...)
@@ -145,7 +145,7 @@ func cgroupParents() []string {
 }
 
 // removeCgroups removes the parents, as far as they are empty. They stay while another agent
-// runs on this machine: it needs its empty cgroups, and its hostd may be about to make one.
+// runs on this machine: it needs its empty cgroups.
 func (c *Cluster) removeCgroups() error {
 	if c.cfg.Reduced != "" || otherAgents() {
 		return nil
@@ -162,9 +162,6 @@ func (c *Cluster) removeCgroups() error {
 			return err
 		}
 		for i := len(dirs) - 1; i >= 0; i-- {
-			if filepath.Base(p) == "joule" && dirs[i] != p {
-				continue // a task's, of some other hostd
-			}
 			if err := os.Remove(dirs[i]); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
 				return err
 			}

@@ -162,7 +162,6 @@ func hosts(tb testing.TB) []*Host {
 	if err != nil {
 		tb.Skipf("needs cgroups: %v", err)
 	}
-	tb.Cleanup(h.Tidy)
 	out := []*Host{h}
 	if h.Mode == Hybrid {
 		v1 := &Host{Mode: V1, v1: h.v1}

@@ -284,7 +284,8 @@ func (h *Host) LimitsSwap() bool {
 	return len(any) > 0
 }
 
-// Tidy removes the parent of all tasks' cgroups where it is empty.
+// Tidy removes the parent of all tasks' cgroups where it is empty. That breaks the start of a task
+// by any other process at that moment, so only the process that made the parent may call it.
 func (h *Host) Tidy() {
 	for _, dir := range h.all {
 		_ = os.Remove(filepath.Join(dir, Parent)) // refused while there is a task

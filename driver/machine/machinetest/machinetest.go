@@ -8,8 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/joulecloud/joule/driver/cgroup"
 )
 
 // watched are the host's files that runtimes or the driver mount into containers, and the
@@ -26,10 +24,6 @@ var watched = []string{
 func Run(m *testing.M) int {
 	changes := watch(watched...)
 	code := m.Run()
-	// Only once, not after each test: other packages' tests make cgroups below the same parents.
-	if host, err := cgroup.Detect(cgroup.DefaultRoot); err == nil {
-		host.Tidy()
-	}
 	for _, change := range changes() {
 		fmt.Fprintln(os.Stderr, "FAIL: the machine changed during these tests:", change)
 		code = 1
