@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// slotWait is how long a stream waits for its task to get the slot. Gateways often learn of
-	// a new holder before its host has thawed it.
+	// slotWait is how long a stream waits for its task to get the slot and run. Gateways often
+	// learn of a new holder before its host has thawed it.
 	slotWait = time.Second
 	dialWait = 2 * time.Second // the gateway gives up after five
 )
@@ -74,12 +74,13 @@ func (ts *tasks) holder(req tunnel.Request) (*task, *tunnel.Refused) {
 			return nil, &tunnel.Refused{Reason: tunnel.NoService, Message: "this host has no such lease with a service"}
 		case req.Caller != t.Namespace && t.Namespace != "" && (t.Private || req.Caller != ""): // an older gateway takes every service for public
 			return nil, &tunnel.Refused{Reason: tunnel.NotAllowed, Message: "a private name is for its own customer's tasks"}
-		case t.Epoch == req.Epoch && !t.Runs: // at a start and a thaw, hostd reports the epoch first
-			atTimeout = &tunnel.Refused{Reason: tunnel.NotRunning}
 		case t.Past >= req.Epoch, t.Epoch > req.Epoch, t.Epoch == req.Epoch && t.lapsed():
 			return nil, &tunnel.Refused{Reason: tunnel.NotHolder}
 		case t.Epoch == req.Epoch && t.Draining:
 			return nil, &tunnel.Refused{Reason: tunnel.ShuttingDown, Message: "the task only finishes what it has"}
+		case t.Epoch == req.Epoch && !t.Runs:
+			// Wait: at a start or a thaw, hostd reports the epoch before it reports that the task runs.
+			atTimeout = &tunnel.Refused{Reason: tunnel.NotRunning}
 		case t.Epoch == req.Epoch:
 			return t, nil
 		}

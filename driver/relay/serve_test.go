@@ -19,6 +19,10 @@ func TestAStreamWaitsUntilItsTaskRuns(t *testing.T) {
 	runs.Runs = true
 	gaveUp := standby
 	gaveUp.Past = 2
+	drains := hasEpoch
+	drains.Draining = true
+	unknownTerm := runs
+	unknownTerm.Strict, unknownTerm.Dir = true, standby.Dir+"/missing"
 
 	const step = 10 * time.Millisecond
 	type update []hostapi.ServedTask
@@ -33,6 +37,8 @@ func TestAStreamWaitsUntilItsTaskRuns(t *testing.T) {
 		{"never runs", []update{{hasEpoch}}, tunnel.NotRunning, slotWait},
 		{"never gets the epoch", []update{{standby}}, tunnel.NotHolder, slotWait},
 		{"gives the epoch up", []update{{hasEpoch}, {gaveUp}}, tunnel.NotHolder, step},
+		{"drains", []update{{drains}}, tunnel.ShuttingDown, 0},
+		{"its slot lease can't be read", []update{{unknownTerm}}, tunnel.NotHolder, 0},
 		{"ends", []update{{hasEpoch}, {}}, tunnel.NoService, step},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -88,6 +88,7 @@ func (ts *tasks) newTask(s hostapi.ServedTask) *task {
 		if t.term, err = shim.OpenTerm(s.Dir); err != nil {
 			ts.log.Error("task isn't served, for nobody knows until when it may run", "lease", s.Lease, "error", err)
 			t.Runs = false
+			t.Past = t.Epoch // so that no stream waits for it
 			return t
 		}
 		go ts.watch(t)
