@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/audit"
@@ -52,7 +51,7 @@ func TestHistoryInABucket(t *testing.T) {
 	t.Parallel()
 	var down atomic.Bool
 	down.Store(true)
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	bucket := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if down.Load() {
 			w.WriteHeader(http.StatusServiceUnavailable)

@@ -10,9 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
@@ -23,7 +21,7 @@ func TestV1_FollowersLeaveTheCatalogToTheLeader(t *testing.T) {
 	s := newServers(t, 3, 3)
 	nomad, _ := fakeNomad(t)
 	testkit.NoError(t, os.WriteFile(s.dir+"/volumes.key", []byte("secret"), 0o600))
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	var nodes [3]atomic.Pointer[node.Node]
 	var byLeaders, byFollowers atomic.Int64
 	for i := range s.cfgs {

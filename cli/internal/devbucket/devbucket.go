@@ -16,10 +16,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/memorys3"
 )
 
 // New returns a server for ServeTLS, and its certificate for host as PEM. The server checks the signatures in
@@ -39,7 +37,7 @@ func New(host, key, secret string) (_ *http.Server, certificate []byte, _ error)
 	if err != nil {
 		return nil, nil, err
 	}
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	server := &http.Server{
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          log.New(io.Discard, "", 0),

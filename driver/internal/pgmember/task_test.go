@@ -14,10 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
 	"github.com/joulecloud/joule/driver/machine"
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
@@ -102,7 +100,7 @@ func startMember(t *testing.T, diskMiB int, bucketURL string) {
 // startBucket returns a bucket's URL, and the delay of each of its answers in milliseconds.
 func startBucket(t *testing.T) (string, *atomic.Int64) {
 	var delay atomic.Int64
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		time.Sleep(time.Duration(delay.Load()) * time.Millisecond)
 		s3.ServeHTTP(w, r)

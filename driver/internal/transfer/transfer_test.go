@@ -23,14 +23,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/driver/image"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/testseed"
@@ -66,7 +65,7 @@ func inWorld(t *testing.T, name string, test func(*world)) {
 		synctest.Test(t, func(t *testing.T) {
 			areas, err := bucket.AreasOf(map[string]string{"joule_bucket_in": "s3://lab/data", "joule_bucket_out": "s3://lab/run", "joule_bucket_checkpoint": "s3://lab/run/ckpt"})
 			testkit.NoError(t, err)
-			w := &world{t: t, s3: gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server(), command: func() {}, exitCode: "3",
+			w := &world{t: t, s3: memorys3.New(), command: func() {}, exitCode: "3",
 				key: bucket.Key{Endpoint: "http://s3.test", Region: "r", ID: "id", Secret: "secret"}, grant: bucket.Grant{Areas: areas}}
 			w.newTask()
 			test(w)

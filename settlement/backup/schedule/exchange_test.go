@@ -14,8 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/joulecloud/joule/internal/memorys3"
 )
 
 func bucketAt(url string) *S3 {
@@ -23,7 +22,7 @@ func bucketAt(url string) *S3 {
 }
 
 func TestPartsAreEqualAndHaveSignedChecksums(t *testing.T) {
-	fake := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	fake := memorys3.New()
 	var sizes []int
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPut {

@@ -12,9 +12,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/settlement/journal"
 )
 
@@ -40,7 +38,7 @@ func TestDirRefusesABareMountPoint(t *testing.T) {
 }
 
 func TestS3(t *testing.T) {
-	server := httptest.NewServer(gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server())
+	server := httptest.NewServer(memorys3.New())
 	defer server.Close()
 	testStore(t, &S3{Endpoint: server.URL, Region: "us-east-1", Bucket: "backups", Prefix: "joule/prod/", AccessKey: "id", SecretKey: func() (string, error) { return "secret", nil }})
 }

@@ -11,10 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -24,7 +22,7 @@ var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 // serve starts a bucket that checks signatures, but answers some requests with a fixed status.
 func serve(t *testing.T, status int, matches func(*http.Request) bool) Target {
 	key := bucket.Key{Region: "r", ID: "id", Secret: "secret"}
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case matches(r):

@@ -20,10 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/johannesboyne/gofakes3"
-	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/virtualtime"
@@ -68,7 +66,7 @@ func newWorld(t testing.TB) *world { return newWorldOn(t, nil) }
 // newWorldOn keeps the objects of the region's bucket in another store, unless that is nil.
 func newWorldOn(t testing.TB, store http.Handler) *world {
 	w := &world{t: t, quota: 4 << 30, key: bucket.Key{Endpoint: "http://s3.test", Region: "us-east-1", ID: "id", Secret: "very-secret"}}
-	s3 := gofakes3.New(s3mem.New(), gofakes3.WithAutoBucket(true)).Server()
+	s3 := memorys3.New()
 	w.s3 = transportFunc(func(r *http.Request) (*http.Response, error) {
 		if err := r.Context().Err(); err != nil {
 			return nil, err
