@@ -1,4 +1,4 @@
-// Package memorys3 serves the S3 API from memory, for trials and tests. It checks no credentials.
+// Package memorys3 serves the S3 API from memory, for `joule dev` and tests. It checks no credentials.
 package memorys3
 
 import (
