@@ -326,7 +326,7 @@ var table = map[string]rule{
 	"tools/mutants": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
-	"cli/joule":               {ours: []string{"cli/internal/events", apis[0], "cli/app", "cli/internal/webapps", "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/journal", "settlement/tlsca", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
+	"cli/joule":               {ours: []string{"cli/internal/events", apis[0], "cli/app", "cli/internal/webapps", "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/journal", "settlement/tlsca", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},
 }
 
 // testSupport are packages that only tests import.

@@ -132,7 +132,7 @@ func poll(ctx context.Context, what string, check func() error) error {
 }
 
 // cgroupParents are the directories in which Nomad keeps its cgroups, in whatever hierarchies this
-// machine has. hostd's parent isn't among them: another process may be making a cgroup below it.
+// machine has. The parent of the tasks' cgroups isn't among them: another process may be using it.
 func cgroupParents() []string {
 	var all []string
 	for _, name := range []string{"nomad", "nomad.slice"} {

@@ -8,14 +8,12 @@ import (
 	"log/slog"
 	"os"
 	"runtime/debug"
-	"time"
 
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/cli/demo"
 	"github.com/joulecloud/joule/cli/demo/measure"
 	"github.com/joulecloud/joule/cli/devcluster"
 	"github.com/joulecloud/joule/cli/internal/webapps"
-	"github.com/joulecloud/joule/driver/doctor"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
 	"github.com/joulecloud/joule/driver/join"
@@ -111,25 +109,6 @@ func runHostd(ctx context.Context, configPath string, check bool) error {
 
 func guardNomad(ctx context.Context, configPath string, nomad []string) error {
 	return hostd.GuardNomad(ctx, configPath, nomad, logger(slog.LevelInfo))
-}
-
-// defaultNomadAddr is where a Nomad agent listens unless it is told otherwise.
-const defaultNomadAddr = "http://127.0.0.1:4646"
-
-func runDoctor(ctx context.Context, configPath string, timeout time.Duration) (*command.DoctorReport, error) {
-	opt := doctor.Options{Config: configPath, NomadAddr: defaultNomadAddr, NomadToken: os.Getenv("NOMAD_TOKEN"), Timeout: timeout}
-	if addr := os.Getenv("NOMAD_ADDR"); addr != "" {
-		opt.NomadAddr = addr
-	}
-	r, err := doctor.Examine(ctx, doctor.Machine(release.Version()), opt)
-	if err != nil {
-		return nil, err
-	}
-	out := &command.DoctorReport{Config: r.Config, Host: r.Host, Findings: []command.DoctorFinding{}, Steps: r.Steps, Unknown: r.Unknown, Paused: r.Paused}
-	for _, f := range r.Findings {
-		out.Findings = append(out.Findings, command.DoctorFinding{Area: f.Area, Check: f.Check, Status: string(f.Status), Found: f.Found, Advice: f.Advice})
-	}
-	return out, nil
 }
 
 func publicKey(configPath string) (ed25519.PublicKey, error) {

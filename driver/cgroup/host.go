@@ -285,7 +285,7 @@ func (h *Host) LimitsSwap() bool {
 }
 
 // Tidy removes the parent of all tasks' cgroups where it is empty. That breaks the start of a task
-// by any other process at that moment, so only the process that made the parent may call it.
+// by any other process at that moment, so only `joule doctor` calls it, on a machine that had no parent.
 func (h *Host) Tidy() {
 	for _, dir := range h.all {
 		_ = os.Remove(filepath.Join(dir, Parent)) // refused while there is a task

@@ -65,17 +65,7 @@ func makeCgroup() error {
 	if err != nil {
 		return err
 	}
-	defer tidy(host)()
 	ctx, cancel := context.WithTimeout(context.Background(), cleanupWait)
 	defer cancel()
 	return errors.Join(group.CreateAll(), group.Remove(ctx))
-}
-
-// tidy removes the parents afterwards that were not there before: those that
-// were are hostd's, which may be about to make a task's cgroup below.
-func tidy(host *cgroup.Host) func() {
-	if host.Parents() {
-		return func() {}
-	}
-	return host.Tidy
 }

@@ -1,5 +1,6 @@
 // Package doctor examines a supplier's host: what of it Joule's tasks need, what
-// is missing, and what to do about it. It changes nothing that it doesn't undo.
+// is missing, and what to do about it. It changes nothing that it doesn't undo,
+// except that it leaves the empty parent of the tasks' cgroups.
 //
 // Everything that it reads goes through a System, whose root and answers are
 // settings: so each check runs on a tree of files as well as on the machine.

@@ -112,7 +112,6 @@ func trial(ctx context.Context, path string) (err error) {
 	if err != nil {
 		return err
 	}
-	defer tidy(host)()
 	bundle := filepath.Join(dir, "bundle")
 	task := &oci.Task{Args: []string{"/bin/echo", trialWord}, CgroupPath: group.OCIPath()}
 	if err := (oci.Host{Root: "/"}).WriteBundle(bundle, task); err != nil {
