@@ -52,12 +52,22 @@ type boxes struct {
 }
 
 // newBoxes makes n servers that begin together and starts them.
+// It waits until each has stored the list of servers: one that is closed earlier starts again as a new server.
 func newBoxes(t *testing.T, n int, change func(*cluster.Config, *node.Config)) *boxes {
 	t.Helper()
-	return newBoxesWith(t, n, unwrapped, change)
+	b := newBoxesWith(t, n, unwrapped, change)
+	b.eventually("store the list of servers", func() error {
+		for _, x := range b.all {
+			if got := len(x.node.Store().Peers()); got != n {
+				return fmt.Errorf("%s lists %d servers, want %d", x.id, got, n)
+			}
+		}
+		return nil
+	})
+	return b
 }
 
-// newBoxesWith is newBoxes with something between each node and its agent.
+// newBoxesWith starts n servers with something between each node and its agent.
 func newBoxesWith(t *testing.T, n int, wrap func(node.Peers) node.Peers, change func(*cluster.Config, *node.Config)) *boxes {
 	t.Helper()
 	b := &boxes{t: t, expect: n, change: change, wrap: wrap}
