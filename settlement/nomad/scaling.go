@@ -196,20 +196,23 @@ func allocIndex(name string) (n int) {
 	return n
 }
 
-// ErrBusy means that Nomad won't scale the job now: a deployment is running, or the job has
-// changed.
+// ErrBusy means that the job can't be scaled now: a deployment is running or about to
+// start, or the job has changed.
 var ErrBusy = errors.New("nomad scales the job later")
 
 // ErrMayNotScale is returned when Nomad refuses to scale a job for this client's token.
 var ErrMayNotScale = errors.New(`nomad refuses: the token's ACL policy must have the capability "scale-job" in the job's namespace`)
 
-// Scale sets a group's count, unless the job has changed since index. why appears in the
-// job's scaling events. With a nil count it only records an error event.
+// Scale sets a group's count, unless the job has changed since index. Nomad before 1.8.2 ignores
+// index. why appears in the job's scaling events. With a nil count it only records an error event.
 func (c *Client) Scale(ctx context.Context, namespace, job, group string, count *int, index uint64, why string) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	req := &api.ScalingRequest{Target: map[string]string{"Job": job, "Group": group}, Message: why, Error: count == nil, JobModifyIndex: index}
 	if count != nil {
+		if err := c.checkScheduled(ctx, namespace, job); err != nil {
+			return err
+		}
 		n := int64(*count)
 		req.Count = &n
 	}
@@ -222,4 +225,20 @@ func (c *Client) Scale(ctx context.Context, namespace, job, group string, count 
 		return fmt.Errorf("%w: job %s: %v", ErrBusy, job, err)
 	}
 	return callError(err, "scale job "+job)
+}
+
+// checkScheduled returns ErrBusy while a submitted job waits for Nomad's scheduler. Nomad refuses
+// a new count during a deployment, but only the scheduler creates the deployment. A count that is
+// set before then replaces the submitted count for the whole deployment.
+func (c *Client) checkScheduled(ctx context.Context, namespace, job string) error {
+	evals, _, err := c.api.Jobs().Evaluations(job, (&api.QueryOptions{Namespace: namespace}).WithContext(ctx))
+	if err != nil {
+		return callError(err, "evaluations of job "+job)
+	}
+	for _, eval := range evals {
+		if eval.TriggeredBy == "job-register" && eval.Status == api.EvalStatusPending {
+			return fmt.Errorf("%w: job %s has a pending evaluation", ErrBusy, job)
+		}
+	}
+	return nil
 }

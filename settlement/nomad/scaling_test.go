@@ -1,7 +1,10 @@
 package nomad
 
 import (
+	"encoding/json"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -64,6 +67,79 @@ func TestBadScaling(t *testing.T) {
 	delete(alloc.Job.TaskGroups[1].Tasks[0].Config, "service")
 	if _, err := fakeNomad(t, alloc, node).Task(t.Context(), "a1", "main"); err == nil || !strings.Contains(err.Error(), "add a service block") {
 		t.Errorf("without a service: got %v", err)
+	}
+}
+
+// scalingNomad serves the evaluations of the job "job" in the namespace "acme". scale handles the job's scaling requests.
+func scalingNomad(t *testing.T, evals []api.Evaluation, scale http.HandlerFunc) *Client {
+	t.Helper()
+	mux := http.NewServeMux()
+	mux.HandleFunc("/v1/job/job/scale", scale)
+	mux.HandleFunc("GET /v1/job/job/evaluations", func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("namespace") != "acme" {
+			t.Errorf("%s doesn't name the job's namespace", r.URL)
+		}
+		_ = json.NewEncoder(w).Encode(evals)
+	})
+	srv := httptest.NewServer(mux)
+	t.Cleanup(srv.Close)
+	c, err := NewClient(srv.URL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c
+}
+
+func TestASubmittedJobIsScaledOnlyOnceItIsScheduled(t *testing.T) {
+	submitted := api.Evaluation{TriggeredBy: "job-register", Status: api.EvalStatusPending}
+	scheduled := api.Evaluation{TriggeredBy: "job-register", Status: api.EvalStatusComplete}
+	scaled := api.Evaluation{TriggeredBy: "job-scaling", Status: api.EvalStatusPending}
+	blocked := api.Evaluation{TriggeredBy: "queued-allocs", Status: api.EvalStatusBlocked}
+	for name, tc := range map[string]struct {
+		evals []api.Evaluation
+		count *int
+		want  error
+	}{
+		"a new job":                        {[]api.Evaluation{submitted}, p(1), ErrBusy},
+		"a new version":                    {[]api.Evaluation{scheduled, submitted}, p(5), ErrBusy},
+		"a scheduled job":                  {[]api.Evaluation{scheduled}, p(1), nil},
+		"a job that has just been scaled":  {[]api.Evaluation{scheduled, scaled}, p(5), nil},
+		"a job that waits for room":        {[]api.Evaluation{scheduled, blocked}, p(1), nil},
+		"a job whose evaluations are gone": {nil, p(1), nil},
+		"an event without a count":         {[]api.Evaluation{submitted}, nil, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			requests := make(chan struct{}, 1)
+			c := scalingNomad(t, tc.evals, func(w http.ResponseWriter, _ *http.Request) {
+				requests <- struct{}{}
+				_, _ = w.Write([]byte("{}"))
+			})
+			err := c.Scale(t.Context(), "acme", "job", "group", tc.count, 7, "")
+			if !errors.Is(err, tc.want) {
+				t.Errorf("got %v, want %v", err, tc.want)
+			}
+			if got, want := len(requests) == 1, tc.want == nil; got != want {
+				t.Errorf("Nomad got the request: %t, want %t", got, want)
+			}
+		})
+	}
+}
+
+func TestAJobIsNotScaledIfItsEvaluationsAreUnknown(t *testing.T) {
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/job/job/evaluations" {
+			t.Errorf("Nomad got a request for %s", r.URL.Path)
+		}
+		http.Error(w, "No cluster leader", http.StatusInternalServerError)
+	}))
+	defer srv.Close()
+	c, err := NewClient(srv.URL, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.Scale(t.Context(), "acme", "job", "group", p(2), 7, "")
+	if !errors.Is(err, ErrUnreachable) {
+		t.Errorf("got %v, want %v", err, ErrUnreachable)
 	}
 }
 

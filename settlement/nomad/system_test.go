@@ -3,7 +3,6 @@ package nomad
 import (
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -29,12 +28,8 @@ func TestPoolInASystemJob(t *testing.T) {
 // Nomad answers 500 both for a job that has changed and for its own troubles.
 func TestScaleOfAChangedJob(t *testing.T) {
 	for body, want := range map[string]error{"rpc error: Enforcing job modify index 7: job exists with conflicting job modify index: 9": ErrBusy, "No cluster leader": ErrUnreachable} {
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, http.StatusInternalServerError) }))
-		defer srv.Close()
-		c, err := NewClient(srv.URL, "")
-		if err == nil {
-			err = c.Scale(t.Context(), "acme", "job", "group", p(2), 7, "")
-		}
+		c := scalingNomad(t, nil, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, http.StatusInternalServerError) })
+		err := c.Scale(t.Context(), "acme", "job", "group", p(2), 7, "")
 		if !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", body, err, want)
 		}

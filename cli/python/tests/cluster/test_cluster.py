@@ -139,6 +139,7 @@ Model().work.map(range(3))
             eventually(lambda: Path("said").read_text().count("loading") == 3)
         finally:
             process.kill()
+            print(Path("said").read_text())  # pytest shows it after a failure
     eventually(lambda: paid_tasks() == 0)
 
 
