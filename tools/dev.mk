@@ -112,9 +112,14 @@ $(ROOTS)/release-0.4 $(ROOTS)/release-0.6: $(TOOLS)/nfpm
 		GIT_DIR=$$(git rev-parse --absolute-git-dir) $(MAKE) -C "$$source" deb VERSION=0.0.1 TOOLS=$(CURDIR)/$(TOOLS) -o $(CURDIR)/$(TOOLS)/nfpm && \
 		mkdir -p $@ && mv "$$source"/build/*.deb $@
 
+# Customers have newer nomad CLIs than the packaged Nomad. Only the tests that name this directory use it.
+build/nomad-current/bin/nomad:
+	@echo "installing a current Nomad from conda-forge: 30 s"
+	@tools/cached.sh conda nomad-current 'nomad=1.11.3'
+
 .PHONY: test-fresh
-test-fresh: deb build/seaweedfs/bin/weed $(addprefix $(ROOTS)/,bookworm lab trixie postgres.tar.gz release-0.4 release-0.6) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root
-	@$(call need,systemd-nspawn ip,systemd-container iproute2)
+test-fresh: deb $(TOOLS)/nomad build/nomad-current/bin/nomad build/seaweedfs/bin/weed $(addprefix $(ROOTS)/,bookworm lab trixie postgres.tar.gz release-0.4 release-0.6) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root and micromamba
+	@$(call need,systemd-nspawn ip busybox pgrep python3,systemd-container iproute2 busybox-static procps python3)
 	$(MAKE) pack-demo
 	$(GO) test -v -count=1 -timeout 60m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 

@@ -64,11 +64,7 @@ if [ "${1:-}" != --without-llama ] && [ ! -x build/llama/bin/llama-server ]; the
 	tools/cached.sh conda llama 'llama.cpp=*=cpu*' gguf openai
 fi
 
-# Customers have newer nomad CLIs than the packaged Nomad. Only the tests that name this directory use it.
-if [ ! -x build/nomad-current/bin/nomad ]; then
-	echo "installing a current Nomad from conda-forge: 30 s"
-	tools/cached.sh conda nomad-current 'nomad=1.11.3'
-fi
+make --no-print-directory --silent build/nomad-current/bin/nomad
 
 # The Python library's client. Its workers use Debian's Python, which is another version.
 if [ ! -x build/python/bin/ipython ]; then
