@@ -14,7 +14,8 @@ SHARED_TAGS := -tags=netgo,osusergo
 SHARED_FLAGS := -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=$(DWARF)
 export GOFLAGS := $(filter-out -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=%,$(shell $(GO) env GOFLAGS)) $(SHARED_FLAGS)
 BIN ?= bin
-VERSION ?= 0.6.0
+# The number is stated in the source, so that `go install` gives a program the same one.
+VERSION ?= $(shell sed -n 's/^var number = "\(.*\)"$$/\1/p' driver/release/release.go)
 LDFLAGS := -X github.com/joulecloud/joule/driver/release.number=$(VERSION)
 # NVIDIA's symbols are resolved when its library is loaded, never at the start.
 PROBE_LDFLAGS := -extldflags=-Wl,-z,lazy
@@ -93,7 +94,7 @@ preflight-cluster: preflight
 	@GO='$(GO)' tools/preflight.sh cluster $(CLUSTER_TOOLS)
 
 .PHONY: build
-build: preflight ## build our binaries (BIN=bin VERSION=0.6.0)
+build: preflight ## build our binaries (BIN=bin)
 	@echo "building Joule: 2 to 7 minutes the first time, then seconds"
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cli/joule ./driver/joule-shim ./driver/joule-postgres 2>&1 | $(PROGRESS)
 	@CGO_ENABLED=0 $(GO) build -v -ldflags '$(LDFLAGS)' -o $(BIN)/plugins/ ./driver/nomad-driver-joule 2>&1 | $(PROGRESS)
@@ -137,7 +138,7 @@ release-programs:
 	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -tags= -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
 
 .PHONY: deb pack-debs
-deb: release-programs ## make the Debian packages of a supplier's host and of a settlement server (VERSION=0.6.0)
+deb: release-programs ## make the Debian packages of a supplier's host and of a settlement server
 	$(MAKE) pack-debs
 pack-debs: $(TOOLS)/nfpm
 	GO='$(GO)' tools/notices.sh $(RELEASE)/{joule*,plugins/*,nomad} >$(RELEASE)/NOTICES
@@ -170,7 +171,7 @@ pack-demo: $(TOOLS)/runc
 	rm -r build/joule-demo
 
 .PHONY: release
-release: ## make all that people install, with checksums: packages, archives and wheels in build/dist (VERSION=0.6.0)
+release: ## make all that people install, with checksums: packages, archives and wheels in build/dist
 	@$(call need,zip python3 pkg-config,zip python3 pkg-config libseccomp-dev)
 	pkg-config --print-errors --exists libseccomp
 	rm -rf build/dist $(RELEASE) $(TOOLS)/runc

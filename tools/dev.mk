@@ -30,7 +30,7 @@ test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc c
 		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(if $(TESTED),-run "$$remaining") $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
-RELEASED := 3b1ef1d0
+RELEASED := ba43debf
 RELEASED_PLUGIN := $(TOOLS)/nomad-driver-joule-$(RELEASED)
 
 $(RELEASED_PLUGIN):
@@ -102,14 +102,18 @@ $(ROOTS)/postgres.tar.gz:
 	@$(call need,debootstrap,debootstrap)
 	mkdir -p $(ROOTS) && tools/postgres-root.sh $@.new && mv $@.new $@
 
-# The upgrade guide is tried from the last release, and from 0.4, which takes the steps for 0.4 and for 0.5.
+# The upgrade guide is tried from these releases. From 0.4, it takes the steps for 0.5 too.
+OLD_RELEASES := $(addprefix $(ROOTS)/release-,0.4 0.6 0.7)
 $(ROOTS)/release-0.4: COMMIT := bbded222
-$(ROOTS)/release-0.6: COMMIT := $(RELEASED)
+$(ROOTS)/release-0.6: COMMIT := 3b1ef1d0
+$(ROOTS)/release-0.7: COMMIT := $(RELEASED)
 
-# An earlier release's packages, with a version below today's. GIT_DIR gives them a date.
-$(ROOTS)/release-0.4 $(ROOTS)/release-0.6: $(TOOLS)/nfpm
+# An earlier release's packages have the number that their own Makefile gives them, as on users' machines.
+# GIT_DIR gives them a date.
+$(OLD_RELEASES): MAKEOVERRIDES :=
+$(OLD_RELEASES): $(TOOLS)/nfpm
 	source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && git archive $(COMMIT) | tar -x -C "$$source" && \
-		GIT_DIR=$$(git rev-parse --absolute-git-dir) $(MAKE) -C "$$source" deb VERSION=0.0.1 TOOLS=$(CURDIR)/$(TOOLS) -o $(CURDIR)/$(TOOLS)/nfpm && \
+		GIT_DIR=$$(git rev-parse --absolute-git-dir) env -u VERSION $(MAKE) -C "$$source" deb TOOLS=$(CURDIR)/$(TOOLS) -o $(CURDIR)/$(TOOLS)/nfpm && \
 		mkdir -p $@ && mv "$$source"/build/*.deb $@
 
 # Customers have newer nomad CLIs than the packaged Nomad. Only the tests that name this directory use it.
@@ -118,7 +122,7 @@ build/nomad-current/bin/nomad:
 	@tools/cached.sh conda nomad-current 'nomad=1.11.3'
 
 .PHONY: test-fresh
-test-fresh: deb $(TOOLS)/nomad build/nomad-current/bin/nomad build/seaweedfs/bin/weed $(addprefix $(ROOTS)/,bookworm lab trixie postgres.tar.gz release-0.4 release-0.6) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root and micromamba
+test-fresh: deb $(TOOLS)/nomad build/nomad-current/bin/nomad build/seaweedfs/bin/weed $(addprefix $(ROOTS)/,bookworm lab trixie postgres.tar.gz) $(OLD_RELEASES) ## install servers and hosts on bare Debian 12 and 13 under systemd; needs root and micromamba
 	@$(call need,systemd-nspawn ip busybox pgrep python3,systemd-container iproute2 busybox-static procps python3)
 	$(MAKE) pack-demo
 	$(GO) test -v -count=1 -timeout 60m ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)

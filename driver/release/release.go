@@ -3,11 +3,12 @@ package release
 
 import "runtime/debug"
 
-// number is the release's; `make VERSION=0.7.0` has the linker set it.
-var number = "0.6.0"
+// number is the release's number, and this line is the only place that states it.
+// The Makefile reads it from here. `make VERSION=1.2.3` has the linker set another.
+var number = "0.8.0"
 
 // Version returns this program's version, a semantic one: the release and the
-// commit it was built from, "0.6.0+0123456789ab", with ".changed" after it if
+// commit it was built from, "1.2.3+0123456789ab", with ".changed" after it if
 // there were uncommitted changes. Without Go's word on the commit it is the
 // release alone.
 func Version() string {
