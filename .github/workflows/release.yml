@@ -1,4 +1,4 @@
-# A tag such as v0.7.0 makes a draft of a release, which a maintainer publishes.
+# A tag such as v1.2.3 makes a draft of a release, which a maintainer publishes.
 name: Release
 
 on:
@@ -19,7 +19,9 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update -q && apt-get install -y -q zip python3 pkg-config libseccomp-dev
-      - run: make release VERSION="${GITHUB_REF_NAME#v}"
+      - name: Check that the tag is the number in the source
+        run: grep -Fx "var number = \"${GITHUB_REF_NAME#v}\"" driver/release/release.go
+      - run: make release
       - uses: actions/upload-artifact@v4
         with:
           name: dist

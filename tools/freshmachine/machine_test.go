@@ -16,11 +16,13 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/joulecloud/joule/driver/release"
 )
 
 var (
 	roots   = flag.String("roots", "", "`directory` with the root file systems bookworm and trixie")
-	version = flag.String("version", "0.6.0", "of the packages in build/")
+	version = flag.String("version", release.Version(), "of the packages in build/")
 	hold    = flag.Duration("hold", 0, "keep the machines for this long after a failure")
 )
 
