@@ -2,22 +2,38 @@ package freshmachine
 
 import (
 	"fmt"
+	"regexp"
 	"runtime"
 	"testing"
 )
 
 // TestUpgradeGuide sets a region up with the packages of an earlier release, and then follows docs/upgrade.md.
 func TestUpgradeGuide(t *testing.T) {
-	for _, release := range []string{"0.4", "0.6"} {
-		t.Run(release, func(t *testing.T) { followUpgradeGuide(t, release) })
+	for _, old := range []struct{ release, number string }{
+		{"0.4", "0.1.0"},
+		{"0.6", "0.6.0"},
+		{"0.7", "0.6.0"},
+	} {
+		t.Run(old.release, func(t *testing.T) { followUpgradeGuide(t, old.release, old.number) })
 	}
 }
 
-func followUpgradeGuide(t *testing.T, release string) {
+// upgrade installs today's package over an older one. Its number must rise, or package managers may keep the old files.
+func (m *machine) upgrade(pkg, oldNumber string) {
+	m.Helper()
+	installed := "dpkg-query --show --showformat '${Version}' " + pkg
+	m.run(installed, "^"+regexp.QuoteMeta(oldNumber)+"$")
+	m.run(install, "")
+	m.run(fmt.Sprintf(`dpkg --compare-versions "$(%s)" gt %s`, installed, oldNumber), "")
+	m.run("joule --version", `\b`+regexp.QuoteMeta(*version)+`\b`)
+}
+
+// followUpgradeGuide starts from a release whose packages have the given number.
+func followUpgradeGuide(t *testing.T, release, number string) {
 	n := newNetwork(t)
 	withRelease := func(pkg string) *machine {
 		m := n.newMachine(t, "bookworm", pkg)
-		shell(t, "cp '%s/release-%s/%s_0.0.1_%s.deb' '%s/root/released.deb'", *roots, release, pkg, runtime.GOARCH, m.root)
+		shell(t, "cp '%s/release-%s/%s_%s_%s.deb' '%s/root/released.deb'", *roots, release, pkg, number, runtime.GOARCH, m.root)
 		m.run("apt-get install -y -q --no-install-recommends ./released.deb", "")
 		return m
 	}
@@ -44,7 +60,7 @@ func followUpgradeGuide(t *testing.T, release string) {
 	// Servers
 	first.run("joule operator snapshot save before.backup", "saved")
 	for _, m := range servers {
-		m.run(install, "")
+		m.upgrade("joule-server", number)
 		awaitServers()
 		m.run("grep -c 87600h /etc/joule/nomad-server/server.hcl", "^2")
 	}
@@ -52,7 +68,7 @@ func followUpgradeGuide(t *testing.T, release string) {
 	if release == "0.4" {
 		first.await("joule status", "1 host isn't protected")
 	}
-	host.run(install, "")
+	host.upgrade("joule-host", number)
 	host.await("joule doctor", "follows no task's links")
 	for _, m := range servers {
 		if m != first {

@@ -10,7 +10,7 @@ const volumesBlock = `volumes {
   }
 }`
 
-// addVolumes gives a region of release 0.6 a bucket on SeaweedFS. That release needs TLS for it.
+// addVolumes gives a region a bucket on SeaweedFS. Release 0.6 needs TLS for it.
 func (r *region) addVolumes() {
 	first := r.servers[0]
 	shell(first.T, `cp ../../build/seaweedfs/bin/weed '%s/usr/local/bin'; cd '%[1]s/root'

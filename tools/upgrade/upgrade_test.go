@@ -27,6 +27,7 @@ var releases = map[string]ledger.CommandKind{
 	"928f6b0":  ledger.KindCorrectDeposit,
 	"a36814a":  ledger.KindCompactBatch,
 	"3b1ef1d0": ledger.KindSetLeaseDeadline, // 0.6
+	"ba43debf": ledger.KindClaimsRevision,   // 0.7
 }
 
 // Whatever a new server would propose beside a released one, both make the same block of
