@@ -8,12 +8,12 @@ from collections.abc import Callable
 from inspect import Parameter
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
+from typing import Any, get_type_hints
 
 import pytest
 
 import joule
-from joule import _errors, _flags, _options
+from joule import _errors, _flags, _function, _options
 
 LISTS = [Path(__file__).with_name("released.txt")]
 if os.environ.get("PROMISED"):
@@ -22,6 +22,7 @@ LINES = sorted({line for file in LISTS for line in file.read_text().splitlines()
 
 # These classes set attributes in their constructors.
 INSTANCES = {
+    "joule.DeployedFunction": joule.DeployedFunction("name", {}),
     "joule.JouleError": joule.JouleError("message"),
     "joule.RemoteError": joule.RemoteError("traceback"),
     "joule.Run": joule.Run("name", {}),
@@ -105,12 +106,13 @@ def test_function(line: str) -> None:
 @for_each("keywords")
 def test_keywords(line: str) -> None:
     name, _, words = line.partition(": ")
-    current = getattr(_options, name)
+    current = getattr(_function if name == "CallOptions" else _options, name)
     assert not current.__required_keys__
-    assert _options.GlobalOptions.__annotations__.items() <= current.__annotations__.items()
+    types = get_type_hints(current, include_extras=True)
+    assert _options.GlobalOptions.__annotations__.items() <= types.items()
     kinds = {"?": _flags.Switch, "+": _flags.Repeated}
     for word in words.split():
-        assert current.__annotations__[word.rstrip("?+")] == kinds.get(word[-1], _flags.Value), word
+        assert types[word.rstrip("?+")] == kinds.get(word[-1], _flags.Value), word
 
 
 @for_each("code")
