@@ -30,6 +30,19 @@ func TestASnapshotOfRelease06OpensWhole(t *testing.T) {
 	}
 }
 
+// The fixture is the stream of a compressed upload by release 0.7.
+func TestASnapshotOfRelease07OpensWhole(t *testing.T) {
+	m, packs := readStream(t, bytes.NewBuffer(testkit.Must(os.ReadFile("testdata/upload-0.7"))))
+	dir := t.TempDir()
+	testkit.Must(restoreIn(&Copy{Dir: dir}, m, packs))
+	if got := string(testkit.Must(os.ReadFile(dir + "/link"))); got != strings.Repeat("a row\n", 100) {
+		t.Errorf("got %q", got)
+	}
+	if len(m.Entries) != 5 {
+		t.Errorf("got %v, want 5 entries", m)
+	}
+}
+
 // firstEntryIn06 reads a manifest as release 0.6 does.
 func firstEntryIn06(t *testing.T, m *Manifest) Entry {
 	summary, rest, err := readSummary(bytes.NewReader(m.Encode(false)))
