@@ -9,8 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/hcl/v2"
+	"github.com/hashicorp/hcl/v2/hclsyntax"
+
 	"github.com/joulecloud/joule/cli/manual"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
 )
 
@@ -64,5 +68,26 @@ func TestManualHasEveryKey(t *testing.T) {
 		if !regexp.MustCompile("`[^`\n]*\\b" + key + "\\b[^`\n]*`").MatchString(page) {
 			t.Errorf("docs/reference/job-config.md is without %s", key)
 		}
+	}
+}
+
+// The README's job is valid HCL, and the driver accepts its config. tools/freshmachine runs it.
+func TestReadmeJobIsValid(t *testing.T) {
+	job := regexp.MustCompile("(?s)```hcl\n(.*?)```").FindStringSubmatch(manual.Page(t, "README.md"))
+	if job == nil {
+		t.Fatal("README.md has no job")
+	}
+	_, diags := hclsyntax.ParseConfig([]byte(job[1]), "README.md", hcl.InitialPos)
+	if diags.HasErrors() {
+		t.Fatal(diags)
+	}
+	config := regexp.MustCompile(`(?s)driver = "joule"\s+config \{\n(.*?)\}`).FindStringSubmatch(job[1])
+	if config == nil {
+		t.Fatalf("the job has no config for this driver:\n%s", job[1])
+	}
+	var got TaskConfig
+	agenttest.Parse(t, taskConfigSpec(), config[1], &got)
+	if err := got.Validate(); err != nil {
+		t.Error(err)
 	}
 }

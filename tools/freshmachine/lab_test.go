@@ -64,23 +64,54 @@ func TestLabPage(t *testing.T) {
 	laptop.run("! env/bin/joule run --max-wait 15s --volume data:/data 10.77.0.1:5000/python:3", "hasn't allowed the private address of the region's bucket")
 }
 
-// TestReadmeCommands types the README's three commands, and those that the first one asks for.
+// blockWith returns the page's first block of code that contains a text.
+func blockWith(t *testing.T, page, text string) string {
+	t.Helper()
+	for _, block := range regexp.MustCompile("(?ms)^```\\w*\n(.*?)^```$").FindAllStringSubmatch(page, -1) {
+		if strings.Contains(block[1], text) {
+			return block[1]
+		}
+	}
+	t.Fatalf("no block of code has %q", text)
+	return ""
+}
+
+// TestReadmeCommands types the README's commands for an operator, a supplier and a customer, and those that
+// `joule server init` asks for.
 func TestReadmeCommands(t *testing.T) {
 	n := newNetwork(t)
 	server := n.newMachine(t, "bookworm", "joule-server")
 	host := n.newMachine(t, "bookworm", "joule-host")
-	page := strings.NewReplacer("10.0.0.1", server.ip, "--gpu H100 registry.example/train:1", "docker-archive:"+shellImage+" echo trained").Replace(manual.Page(t, "README.md"))
-	commands := regexp.MustCompile(`(?m)^joule .*`).FindAllString(page, 3)
+	page := strings.NewReplacer(
+		"10.0.0.1", server.ip,
+		"apt install", "apt-get install -y -q --no-install-recommends",
+		"busybox:1.37", "docker-archive:"+shellImage,
+		"--gpu H100 registry.example/train:1", "docker-archive:"+shellImage+" echo trained",
+	).Replace(manual.Page(t, "README.md"))
+
+	// The steps that init prints create the supplier and the customer, which the operator's later commands name.
+	operator := blockWith(t, page, "joule server init")
+	setUp := regexp.MustCompile(`(?s)^.*joule server init [^\n]*`).FindString(operator)
+	nextSteps := server.run(setUp, "\nnext.*")
 	var invitations []string
-	for _, command := range regexp.MustCompile(`(?m)^ +joule .*`).FindAllString(server.run(install+"; "+commands[0], "\nnext.*"), -1) {
+	for _, command := range regexp.MustCompile(`(?m)^ +joule .*`).FindAllString(nextSteps, -1) {
 		invitations = append(invitations, regexp.MustCompile(token).FindAllString(server.run(command, ".*"), 1)...)
 	}
 	if len(invitations) != 2 {
 		t.Fatalf("got %d invitations, want a supplier's and a customer's", len(invitations))
 	}
-	host.run(install+"; "+strings.Replace(commands[1], "INVITATION", invitations[0], 1), "takes work")
+	server.run(strings.TrimPrefix(operator, setUp), "stake bought.*stake policy set.*schedule set")
+
+	supplier := blockWith(t, page, "joule join")
+	host.run(strings.Replace(supplier, "INVITATION", invitations[0], 1), "takes work")
+
+	const withNomad = "PATH=$PATH:/usr/lib/joule; " // the host's package has the nomad CLI there
 	writeShellImage(t, host.root+shellImage)
-	host.run("joule login "+invitations[1]+"; "+commands[2], "(?m)^trained$")
+	testkit.WriteFile(t, host.root+"/root/hello.nomad.hcl", blockWith(t, page, `driver = "joule"`))
+	customer := blockWith(t, page, "nomad job run")
+	host.run(withNomad+strings.Replace(customer, "INVITATION", invitations[1], 1), "(?m)^trained$")
+	host.await(withNomad+`eval "$(joule env)"; nomad alloc logs -job hello`, "(?m)^hello$")
+	server.await("joule bill acme", `(L\d+ +\S+ +home-lab .*){2}`)
 }
 
 // TestDemoArchive runs the release's demo on a machine without Go, gcc or runc.
