@@ -312,7 +312,7 @@ var table = map[string]rule{
 	"jobs":                 {},
 	"cli/batch":            {ours: []string{apis[0], "cli/internal/localdirs", "internal/runjudge", "cli/internal/events", "internal/bucket", "cli/internal/jobspec", "driver/hostapi", "cli/output", "settlement/refusal", "driver/batchinit", "driver/dirstream", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"cli/devcluster": {
-		ours:   append([]string{"cli/internal/devbucket", "jobs", "driver/cgroup", "driver/container", "driver/doctor", "driver/hostapi", "driver/oci", "driver/unmount", "settlement/client", "settlement/loopback"}, apis...),
+		ours:   append([]string{"cli/internal/devbucket", "internal/dirlock", "jobs", "driver/cgroup", "driver/container", "driver/doctor", "driver/hostapi", "driver/oci", "driver/unmount", "settlement/client", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/nomad/api", "golang.org/x/sys/unix"}},
 	"cli/demo": {
 		ours:   append([]string{"jobs", "cli/devcluster", "cli/outside", "driver/hostapi", "settlement/money"}, apis...),
@@ -323,7 +323,8 @@ var table = map[string]rule{
 	"cli/demo/measure": {
 		ours:   append([]string{"jobs", "cli/demo", "cli/demo/database", "cli/devcluster", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
-	"tools/mutants": {},
+	"tools/mutants":    {},
+	"internal/dirlock": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},
 	"cli/joule":               {ours: []string{"cli/internal/events", apis[0], "cli/app", "cli/internal/webapps", "driver/join", "cli/batch", "cli/command", "cli/demo", "cli/demo/measure", "cli/devcluster", "settlement/money", "settlement/daemon", "settlement/cashier/daemon", "settlement/gateway/daemon", "settlement/client", "settlement/audit", "settlement/backup", "settlement/journal", "settlement/tlsca", "driver/cgroup", "driver/doctor", "driver/hostapi", "driver/hostd", "driver/relay", "driver/release"}, theirs: []string{"golang.org/x/term"}},

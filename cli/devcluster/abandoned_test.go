@@ -14,31 +14,24 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/internal/dirlock"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
+
+// ownerFile stands for the file that says whether a cluster is in use.
+const ownerFile = "owner"
 
 // What a killed cluster left is ended and removed by the next one; one whose
 // process lives is left alone.
 func TestAbandonedClustersAreEnded(t *testing.T) {
 	parent := t.TempDir()
-	owner := exec.Command("sleep", "600")
-	if err := owner.Start(); err != nil {
-		t.Fatal(err)
-	}
-	began, err := startTime(owner.Process.Pid)
-	if err != nil {
-		t.Fatal(err)
-	}
 	// cluster makes a directory with a daemon that has a file of it open, or
 	// nothing but its name in the environment.
-	cluster := func(name, owner string) (dir string, daemon *exec.Cmd) {
+	cluster := func(name string) (dir string, daemon *exec.Cmd) {
 		t.Helper()
 		dir = filepath.Join(parent, "joule-demo-"+name)
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, ownerFile), []byte(owner), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		log, err := os.Create(filepath.Join(dir, "log"))
@@ -58,10 +51,11 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 		t.Cleanup(func() { _ = daemon.Process.Kill() })
 		return dir, daemon
 	}
-	word := fmt.Sprintf("%d %s %s\n", owner.Process.Pid, began, bootID())
-	lives, livesOn := cluster("lives", word)
-	other, otherOn := cluster("other", fmt.Sprintf("%d 1 %s\n", owner.Process.Pid, bootID())) // its pid is another process's now
-	unclear, unclearOn := cluster("unclear", "")
+	lives, livesOn := cluster("lives")
+	owner := testkit.Must(dirlock.Hold(lives))
+	other, otherOn := cluster("other")
+	testkit.NoError(t, testkit.Must(dirlock.Hold(other)).Close())
+	unclear, unclearOn := cluster("unclear")
 
 	// Nomad leaves mounts in directories that are named as the tasks are.
 	if secrets := filepath.Join(other, "main task", "secrets"); testneeds.WhyNotRoot() == nil {
@@ -81,7 +75,7 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 			case <-time.After(10 * time.Second):
 				t.Errorf("%s: its daemon runs on", dir)
 			}
-		} else if _, err := startTime(daemon.Process.Pid); err != nil {
+		} else if !running(daemon.Process.Pid) {
 			t.Errorf("%s: its daemon was ended", dir)
 		}
 		if _, err := os.Stat(dir); (err != nil) != gone {
@@ -89,25 +83,18 @@ func TestAbandonedClustersAreEnded(t *testing.T) {
 		}
 	}
 	own := filepath.Join(parent, "joule-demo-own")
-	if err := claim(own); err != nil {
-		t.Fatal(err)
-	}
-	if err := endAbandoned(own); err != nil {
-		t.Fatal(err)
-	}
+	testkit.NoError(t, os.Mkdir(own, 0o700))
+	ownLock := testkit.Must(dirlock.Hold(own))
+	t.Cleanup(func() { testkit.NoError(t, ownLock.Close()) })
+	testkit.NoError(t, endAbandoned(parent))
 	check(lives, livesOn, false)
 	check(unclear, unclearOn, false)
 	check(other, otherOn, true)
-	_ = owner.Process.Kill()
-	_ = owner.Wait()
-	if err := endAbandoned(own); err != nil {
-		t.Fatal(err)
+	testkit.NoError(t, owner.Close())
+	testkit.NoError(t, endAbandoned(parent))
+	if running(livesOn.Process.Pid) {
+		t.Error("the daemon of a cluster whose process was killed runs on")
 	}
-	// A killed process is there for a moment more.
-	testkit.Until(t, 10*time.Second, "the end of the daemon of a cluster whose process was killed", func() bool {
-		_, err := startTime(livesOn.Process.Pid)
-		return err != nil
-	})
 	if _, err := os.Stat(lives); err == nil {
 		t.Error("a cluster whose process was killed is still there")
 	}
@@ -154,7 +141,7 @@ func TestACleanUpIgnoresFilesThatAreOpenOnlyForReading(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()
-			testkit.NoError(t, claim(dir))
+			testkit.WriteFile(t, filepath.Join(dir, ownerFile), "")
 			testkit.NoError(t, os.Mkdir(filepath.Join(dir, "logs"), 0o700))
 			testkit.NoError(t, os.WriteFile(filepath.Join(dir, "logs", "nomad"), nil, 0o600))
 			file := testkit.Must(os.OpenFile(filepath.Join(dir, c.file), c.flag, 0))
@@ -171,6 +158,16 @@ func TestACleanUpIgnoresFilesThatAreOpenOnlyForReading(t *testing.T) {
 				t.Errorf("the other process got the signal %q, want %q", status.Signal(), c.want)
 			}
 		})
+	}
+}
+
+// The supervisor holds the lock while its child stops the cluster.
+func TestACleanUpIgnoresTheHolderOfTheLock(t *testing.T) {
+	dir := t.TempDir()
+	lock := testkit.Must(dirlock.Hold(dir))
+	t.Cleanup(func() { testkit.NoError(t, lock.Close()) })
+	if uses("/proc/self", dir) {
+		t.Error("the holder of the lock counts as a process of the cluster")
 	}
 }
 
@@ -221,7 +218,7 @@ func TestACleanUpEndsTheChildrenOfADaemon(t *testing.T) {
 // A starting cluster closes an owner file, and a socket takes its descriptor's number. Sockets are open for writing.
 func TestAReusedDescriptorDoesNotCountAsWritten(t *testing.T) {
 	dir := t.TempDir()
-	testkit.NoError(t, claim(dir))
+	testkit.WriteFile(t, filepath.Join(dir, ownerFile), "")
 	other := testkit.Must(unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))
 	t.Cleanup(func() { testkit.NoError(t, unix.Close(other)) })
 	for range 500 {

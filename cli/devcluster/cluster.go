@@ -138,8 +138,8 @@ func StartServers(ctx context.Context, cfg Config) (c *Cluster, err error) {
 	if cfg.Reduced == "" && (os.Geteuid() != 0 || cfg.Runtime == "") {
 		return nil, errors.New("needs root and runc: the hosts make containers and cgroups")
 	}
-	if err := errors.Join(claim(cfg.Dir), endAbandoned(cfg.Dir)); err != nil {
-		return nil, fmt.Errorf("end what a killed cluster left: %w", err)
+	if err := os.MkdirAll(cfg.Dir, 0o755); err != nil {
+		return nil, err
 	}
 	c = &Cluster{cfg: cfg}
 	defer func() {

@@ -1,6 +1,7 @@
 package devcluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,8 +12,8 @@ import (
 	"syscall"
 )
 
-// killBelow ends every process that uses dir, with its descendants. Examples are the log
-// collector of an agent that was killed, and a shim whose hostd is gone.
+// killBelow ends every process that uses dir, with its descendants, and waits until they have
+// ended. Examples are the log collector of an agent that was killed, and a shim whose hostd is gone.
 func killBelow(dir string) error {
 	// A process may start another during the search, as the plugin does when hostd is killed.
 	killed := map[int]bool{}
@@ -21,9 +22,26 @@ func killBelow(dir string) error {
 		before := len(killed)
 		err = errors.Join(err, killNewBelow(dir, killed))
 		if len(killed) == before {
-			return err
+			return errors.Join(err, awaitEnd(killed))
 		}
 	}
+}
+
+// awaitEnd waits until killed processes have ended, and so have closed their sockets.
+func awaitEnd(killed map[int]bool) error {
+	ctx, cancel := context.WithTimeout(context.Background(), killWait)
+	defer cancel()
+	return poll(ctx, "killed processes to end", func() error {
+		const state, threads = 0, 17
+		for pid := range killed {
+			stat := statOf(pid)
+			if len(stat) > threads && (stat[state] != "Z" || stat[threads] != "1") {
+				thawV1(pid)
+				return fmt.Errorf("process %d is alive", pid)
+			}
+		}
+		return nil
+	})
 }
 
 // killNewBelow kills the processes of dir that aren't in killed, and adds them to it.
@@ -64,13 +82,13 @@ func processesOf(dirs ...string) ([]int, error) {
 	return slices.DeleteFunc(withDescendants(pids), func(pid int) bool { return pid == os.Getpid() }), nil
 }
 
-// uses reports whether dir holds a process's TMPDIR, its program, or a file that it has open for
-// writing. Reading or naming a file doesn't count: users follow the logs, and a starting cluster
-// reads the directories of the others.
+// uses reports whether a process runs the cluster in dir, or dir holds its TMPDIR, its program, or a file
+// that it has open for writing. Reading or naming a file doesn't count: users follow the logs,
+// and a starting cluster reads the directories of the others.
 func uses(proc, dir string) bool {
 	environment, _ := os.ReadFile(filepath.Join(proc, "environ")) // a process that has ended has none
 	for variable := range strings.SplitSeq(string(environment), "\x00") {
-		if strings.HasPrefix(variable+"/", tmpVariable+dir+"/") {
+		if variable == dirVariable+"="+dir || strings.HasPrefix(variable+"/", tmpVariable+dir+"/") {
 			return true
 		}
 	}

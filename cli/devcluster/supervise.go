@@ -7,11 +7,14 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/internal/dirlock"
 )
 
 // The supervisor's messages to the process that runs the cluster.
@@ -43,6 +46,15 @@ func (p *Programs) Supervise(ctx context.Context, prefix string, body func(dir s
 	dir, err := makeStateDir(prefix)
 	if err != nil {
 		return err
+	}
+	lock, err := dirlock.Hold(dir)
+	if err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	defer func() { _ = lock.Close() }()
+	// This comes before body chooses ports, because a killed cluster's daemons still have theirs.
+	if err := endAbandoned(filepath.Dir(dir)); err != nil {
+		return errors.Join(fmt.Errorf("end what a killed cluster left: %w", err), os.RemoveAll(dir))
 	}
 	self, err := os.Executable()
 	if err == nil && self == p.Joule {

@@ -9,12 +9,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/joulecloud/joule/cli/demo"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // plainDemo prepares a demo without containers, which any user can run. Its cluster's
@@ -53,6 +55,23 @@ func wantNothingLeft(t *testing.T, tmp string) {
 	}
 }
 
+// clusterProcess returns the supervisor's child, which runs the one cluster in tmp.
+func clusterProcess(t *testing.T, tmp string) int {
+	t.Helper()
+	var pids []int
+	files, _ := filepath.Glob("/proc/[0-9]*/environ")
+	for _, file := range files {
+		environment, _ := os.ReadFile(file) // the process may have ended
+		if bytes.Contains(environment, []byte("JOULE_CLUSTER_DIR="+tmp+"/")) {
+			pids = append(pids, testkit.Must(strconv.Atoi(filepath.Base(filepath.Dir(file)))))
+		}
+	}
+	if len(pids) == 0 {
+		t.Fatalf("no process runs a cluster in %s", tmp)
+	}
+	return slices.Min(pids) // a child that it has just forked has the same environment
+}
+
 func TestDemoWithoutContainers(t *testing.T) {
 	takePlace(t)
 	out := t.TempDir()
@@ -89,14 +108,7 @@ func TestCrashedDemoLeavesNothing(t *testing.T) {
 		if !strings.Contains(lines.Text(), "joule pool status") { // a task runs, and another is frozen
 			continue
 		}
-		owners, _ := filepath.Glob(filepath.Join(tmp, "*", "owner"))
-		if len(owners) != 1 {
-			t.Fatalf("got the clusters %q, want one", owners)
-		}
-		owner, err := os.ReadFile(owners[0])
-		succeed(t, err)
-		pid, err := strconv.Atoi(strings.Fields(string(owner))[0])
-		succeed(t, errors.Join(err, syscall.Kill(pid, syscall.SIGKILL)))
+		succeed(t, syscall.Kill(clusterProcess(t, tmp), syscall.SIGKILL))
 	}
 	if err := cmd.Wait(); err == nil || !strings.Contains(stderr.String(), "SIGKILL") {
 		t.Errorf("got %v: %s", err, &stderr)

@@ -172,9 +172,7 @@ func startFixture(p devcluster.Programs, bridge bool) (f *fixture, err error) {
 	f.files = httptest.NewServer(http.HandlerFunc(serveArtifacts))
 	f.network = &network{missing: "needs bridgeCluster"}
 	if bridge {
-		if f.network, err = newNetwork(); err != nil {
-			return f, err
-		}
+		f.network = newNetwork()
 	}
 	f.volume = filepath.Join(f.dir, "volume")
 	if err := os.Mkdir(f.volume, 0o777); err != nil {
@@ -316,11 +314,9 @@ func (f *fixture) stop() error {
 	if f.observer != nil {
 		errs = append(errs, f.observer.Stop())
 	}
-	if f.network != nil {
-		errs = append(errs, f.network.remove())
-	}
 	if *keep {
 		fmt.Fprintln(os.Stderr, "state kept in", f.dir)
+		errs = append(errs, testneeds.KeepFiles())
 	} else {
 		errs = append(errs, os.RemoveAll(f.dir))
 	}

@@ -1,16 +1,15 @@
 package e2e
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -23,24 +22,24 @@ import (
 type network struct {
 	plugins string // CNI's; "": there are none here
 	missing string // why there is no bridge
-	forward []byte // ip_forward before us
-	chains  map[string]bool
 }
 
 const (
 	bridgeName   = "joule-e2e"
 	bridgeSubnet = "10.203.117.0/24"
-	ipForward    = "/proc/sys/net/ipv4/ip_forward"
+	lanName      = "joule-lan"
 )
 
-// chainsOfBridges are those that Nomad and CNI's plugins leave in iptables.
-var chainsOfBridges = []struct{ table, name, from string }{
-	{"filter", "NOMAD-ADMIN", "CNI-FORWARD"}, {"filter", "CNI-FORWARD", "FORWARD"},
-	{"nat", "CNI-HOSTPORT-DNAT", "PREROUTING"}, {"nat", "CNI-HOSTPORT-MASQ", "POSTROUTING"}, {"nat", "CNI-HOSTPORT-SETMARK", ""},
-}
+// addLAN gives the sandbox an address besides its loopback, at which tasks can reach the ports of their host.
+var addLAN = sync.OnceValue(func() error {
+	ip := exec.Command("ip", "-batch", "-")
+	ip.Stdin = strings.NewReader(fmt.Sprintf("link add %[1]s type veth peer %[1]s-end\naddress add 10.203.118.1/24 dev %[1]s\n"+
+		"link set %[1]s up\nlink set %[1]s-end up\n", lanName))
+	return ip.Run()
+})
 
-func newNetwork() (*network, error) {
-	n := &network{chains: map[string]bool{}}
+func newNetwork() *network {
+	n := &network{}
 	for _, dir := range []string{"/opt/cni/bin", "/usr/lib/cni"} {
 		if exists(filepath.Join(dir, "bridge")) {
 			n.plugins = dir
@@ -49,18 +48,14 @@ func newNetwork() (*network, error) {
 	}
 	if n.plugins == "" {
 		n.missing = "needs CNI's plugins (containernetworking-plugins) in /opt/cni/bin or /usr/lib/cni"
-		return n, nil
+		return n
 	}
 	if _, err := exec.LookPath("iptables"); err != nil {
 		n.missing = "needs iptables"
-		return n, nil
+	} else if err := addLAN(); err != nil {
+		n.missing = "needs ip and veth: " + err.Error()
 	}
-	for _, c := range chainsOfBridges {
-		n.chains[c.name] = exec.Command("iptables", "-w", "-t", c.table, "-L", c.name).Run() == nil
-	}
-	var err error
-	n.forward, err = os.ReadFile(ipForward)
-	return n, err
+	return n
 }
 
 // client is what the Nomad client is told of it.
@@ -68,31 +63,8 @@ func (n *network) client() string {
 	if n.missing != "" {
 		return ""
 	}
-	return fmt.Sprintf("  cni_path = %q\n  bridge_network_name = %q\n  bridge_network_subnet = %q\n", n.plugins, bridgeName, bridgeSubnet)
-}
-
-// remove removes what Nomad leaves of its bridge: it expects to be back.
-func (n *network) remove() error {
-	if n.missing != "" || !exists("/sys/class/net/"+bridgeName) {
-		return nil
-	}
-	var errs []error
-	run := func(args ...string) {
-		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(out)))
-		}
-	}
-	run("ip", "link", "delete", bridgeName)
-	for _, c := range chainsOfBridges {
-		if n.chains[c.name] || exec.Command("iptables", "-w", "-t", c.table, "-L", c.name).Run() != nil {
-			continue // not ours, or not there
-		}
-		// The rules that lead there are written as iptables itself lists them.
-		run("sh", "-c", fmt.Sprintf("iptables -w -t %[1]s -S | grep -e '-j %[2]s$' | sed 's/^-A/-w -t %[1]s -D/' | xargs -r -L1 iptables", c.table, c.name))
-		run("iptables", "-w", "-t", c.table, "-F", c.name)
-		run("iptables", "-w", "-t", c.table, "-X", c.name)
-	}
-	return errors.Join(append(errs, os.WriteFile(ipForward, n.forward, 0))...)
+	return fmt.Sprintf("  cni_path = %q\n  bridge_network_name = %q\n  bridge_network_subnet = %q\n  network_interface = %q\n",
+		n.plugins, bridgeName, bridgeSubnet, lanName)
 }
 
 // says waits until a file of a task's directory holds the words.

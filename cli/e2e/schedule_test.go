@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // Most tests wait for Nomad's and settlement's timers, so several clusters run at once. A test does
@@ -31,7 +32,7 @@ var (
 	poolCluster  = &sharedCluster{start: startPlainFixture} // for pools, and for tests that drain or stop a host
 	// Tests that start many tasks at once share one cluster, so that their bursts never add up.
 	busyCluster = &sharedCluster{start: startPlainFixture}
-	// CNI's bridge and iptables chains belong to the machine, so only one cluster may use them.
+	// CNI's bridge and iptables chains belong to the tests' one network namespace, so only one cluster may use them.
 	bridgeCluster = &sharedCluster{start: startBridgeFixture}
 	// For what customers do with the CLI. It has a gateway, and the default rules for strangers.
 	customerCluster = &sharedCluster{start: startCustomerFixture}
@@ -45,8 +46,6 @@ var (
 // heavyPlaces is how many places a heavy test's cluster takes. Any other cluster takes one.
 const heavyPlaces = 2
 
-var checkMachine = flag.Bool("check-machine", false, "fail if the tests leave mounts, cgroups or network namespaces; no other cluster may start meanwhile")
-
 func TestMain(m *testing.M) {
 	if config := os.Getenv(simulatorVariable); config != "" {
 		if err := simulateHosts(config); err != nil {
@@ -54,6 +53,7 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	testneeds.Isolate()
 	// With more clusters, two cores are always busy and the tests' timeouts expire.
 	setFlag("test.parallel", strconv.Itoa(max(4, runtime.NumCPU()+1)))
 	if d := os.Getenv("OUTAGE"); d != "" { // make test-long OUTAGE=10m
@@ -68,10 +68,10 @@ func TestMain(m *testing.M) {
 	// Package testing counts a test that waits for its turn as running, so its own limit is lifted.
 	setFlag("test.parallel", "1000")
 
-	before := machineEntries()
 	code := m.Run()
-	for _, path := range machineEntries() {
-		if !slices.Contains(before, path) && *checkMachine {
+	// The kernel would remove these with the sandbox. But `joule dev` stops its cluster with the same code, and has none.
+	if testneeds.IsIsolated() {
+		for _, path := range machineEntries() {
 			log.Printf("FAIL: the tests left %s", path)
 			code = 1
 		}

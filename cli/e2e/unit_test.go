@@ -54,13 +54,15 @@ func TestPackageRespectsTheUnitsState(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			calls := filepath.Join(t.TempDir(), "calls")
-			// Mounts of its own stand for a machine with systemd: nothing here is touched.
+			// Mounts of its own stand for a machine with systemd, whose files the scripts may change.
 			cmd := exec.CommandContext(t.Context(), "unshare", "-m", "/bin/sh", "-ec", `
 				mount -t tmpfs none /run
 				mount -t tmpfs none /var/lib
 				mkdir -p /run/systemd/system /var/lib/joule
-				mkdir /run/upper /run/work
-				mount -t overlay none -o lowerdir=/usr/bin,upperdir=/run/upper,workdir=/run/work /usr/bin
+				for dir in /usr/bin /etc /opt; do
+					mkdir -p /run/upper$dir /run/work$dir
+					mount -t overlay none -o lowerdir=$dir,upperdir=/run/upper$dir,workdir=/run/work$dir $dir
+				done
 				cp "$DIR/joule" /usr/bin/
 				"$FILES/preinst" "$PREINST" 0.1.0
 				"$FILES/postinst" configure 0.1.0

@@ -22,6 +22,7 @@ import (
 const readyTimeout = 30 * time.Second
 
 func TestMain(m *testing.M) {
+	testneeds.Isolate()
 	testscript.Main(m, map[string]func(){"joule": main})
 }
 

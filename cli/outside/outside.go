@@ -67,7 +67,12 @@ func Start() (_ *Observer, err error) {
 	if err != nil {
 		return nil, err
 	}
-	o.instance, err = makeInstance(o.tracefs)
+	instances, err := lockInstances(o.tracefs)
+	if err != nil {
+		return nil, fmt.Errorf("lock the trace instances: %w", err)
+	}
+	defer func() { _ = instances.Close() }()
+	o.instance, err = makeInstance(instances)
 	if err != nil {
 		return nil, fmt.Errorf("make a trace instance: %w", err)
 	}
@@ -203,7 +208,10 @@ func (o *Observer) remove() error {
 		errs = append(errs, unix.Close(o.pipe))
 	}
 	if o.instance != "" {
-		errs = append(errs, unix.Rmdir(o.instance))
+		err := unix.Rmdir(o.instance)
+		if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) { // a starting observer may have been quicker
+			errs = append(errs, err)
+		}
 	}
 	if o.tracefs != nil {
 		errs = append(errs, o.tracefs.Close())

@@ -1,15 +1,17 @@
 package outside
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// instancePrefix begins the name of a trace instance. %d is the pid of the instance's owner.
-const instancePrefix = "joule-outside-%d-"
+// instancePrefix begins the name of a trace instance.
+const instancePrefix = "joule-outside-"
 
 // openTracefs opens the top directory of tracefs. If tracefs isn't mounted, openTracefs makes
 // a mount without a mount point, which the kernel removes when the directory is closed.
@@ -34,28 +36,31 @@ func openTracefs() (*os.File, error) {
 	return os.NewFile(uintptr(mount), "tracefs"), nil
 }
 
+// lockInstances waits until no other observer is starting, and keeps the others waiting until the
+// returned directory is closed. A starting observer's instance isn't open yet, so it looks abandoned.
+func lockInstances(tracefs *os.File) (*os.File, error) {
+	instances, err := os.Open(fmt.Sprintf("/proc/self/fd/%d/instances", tracefs.Fd()))
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.Flock(int(instances.Fd()), unix.LOCK_EX); err != nil {
+		return nil, errors.Join(err, instances.Close())
+	}
+	return instances, nil
+}
+
 // makeInstance makes a trace instance, whose path is valid while tracefs is open. It first removes
 // the instances of killed observers, which would keep their buffers and record until a reboot.
-func makeInstance(tracefs *os.File) (string, error) {
-	instances := fmt.Sprintf("/proc/self/fd/%d/instances", tracefs.Fd())
-	entries, err := os.ReadDir(instances)
+func makeInstance(instances *os.File) (string, error) {
+	names, err := instances.Readdirnames(0)
 	if err != nil {
 		return "", err
 	}
-	for _, entry := range entries {
-		if isAbandoned(entry.Name()) {
-			// The kernel refuses if an observer in another pid namespace is reading the instance.
-			_ = unix.Rmdir(filepath.Join(instances, entry.Name()))
+	for _, name := range names {
+		if strings.HasPrefix(name, instancePrefix) {
+			// The kernel refuses while an observer has the instance's pipe open.
+			_ = unix.Rmdir(filepath.Join(instances.Name(), name))
 		}
 	}
-	return os.MkdirTemp(instances, fmt.Sprintf(instancePrefix, os.Getpid()))
-}
-
-// isAbandoned reports whether an instance belongs to an observer whose process has ended.
-func isAbandoned(name string) bool {
-	var pid int
-	if _, err := fmt.Sscanf(name, instancePrefix, &pid); err != nil {
-		return false
-	}
-	return unix.Kill(pid, 0) == unix.ESRCH
+	return os.MkdirTemp(instances.Name(), instancePrefix)
 }

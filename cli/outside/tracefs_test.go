@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/joulecloud/joule/internal/testkit"
@@ -21,6 +22,7 @@ const observerVariable = "JOULE_TEST_OBSERVER"
 // With observerVariable, the test binary is an observer that prints its instance's name and waits.
 func TestMain(m *testing.M) {
 	if os.Getenv(observerVariable) == "" {
+		testneeds.Isolate()
 		os.Exit(m.Run())
 	}
 	o := testkit.Must(Start())
@@ -64,16 +66,28 @@ func TestWhatAKilledObserverLeftIsRemoved(t *testing.T) {
 	}
 }
 
-func TestOnlyInstancesOfEndedObserversAreAbandoned(t *testing.T) {
-	const noProcess = 1 << 30 // above the kernel's limit for pids
-	for name, want := range map[string]bool{
-		fmt.Sprintf(instancePrefix, noProcess) + "1":   true,
-		fmt.Sprintf(instancePrefix, os.Getpid()) + "1": false,
-		fmt.Sprintf("joule-outside-%d", noProcess):     false, // release 0.6 put no pid in the name
-		"rasdaemon": false,
-	} {
-		if got := isAbandoned(name); got != want {
-			t.Errorf("%s: got %t, want %t", name, got, want)
-		}
+func TestObserversThatStartAtOnceKeepTheirInstances(t *testing.T) {
+	testneeds.Root(t)
+	tracefs, err := openTracefs()
+	if err != nil {
+		t.Skipf("needs tracefs: %v", err)
+	}
+	t.Cleanup(func() { testkit.NoError(t, tracefs.Close()) })
+	foreign := testkit.Must(os.MkdirTemp(fmt.Sprintf("/proc/self/fd/%d/instances", tracefs.Fd()), "another-program"))
+	var observers sync.WaitGroup
+	for range 4 {
+		observers.Go(func() {
+			o, err := Start()
+			if err == nil {
+				err = o.Stop()
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	observers.Wait()
+	if err := os.Remove(foreign); err != nil {
+		t.Errorf("another program's instance: %v", err)
 	}
 }

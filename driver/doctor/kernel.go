@@ -131,7 +131,7 @@ func checkInotify(e *examination) {
 // checkMetering looks at the sources of the stamps that bills are made from.
 func checkMetering(_ context.Context, e *examination) {
 	if err := e.sys.Stamps(); err != nil {
-		e.warn("stamps", "run hostd with CAP_NET_ADMIN, CAP_BPF and CAP_PERFMON in the machine's first namespaces, on a kernel with CONFIG_PROC_EVENTS and CONFIG_BPF_SYSCALL; else bills carry a flag and may be late by milliseconds",
+		e.warn("stamps", "run hostd with CAP_BPF and CAP_PERFMON in the machine's first user namespace, on a kernel with CONFIG_BPF_SYSCALL; else bills carry a flag and may be late by milliseconds",
 			"%s", oneLine(err))
 	} else {
 		e.ok("stamps", "the kernel timestamps exec and exit")

@@ -58,6 +58,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
+	testneeds.Isolate()
 	os.Exit(machinetest.Run(m))
 }
 
@@ -108,6 +109,7 @@ type realRig struct {
 // newRealRig adds extra to hostd's configuration; RUNC in it is runc's path.
 func newRealRig(t *testing.T, extra ...string) *realRig {
 	t.Helper()
+	testkit.Slow(t)
 	testneeds.Root(t)
 	runc, err := exec.LookPath("runc")
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 // TestMain lets the test binary be hostd and the plugin, as the tests need them
@@ -28,6 +29,7 @@ func TestMain(m *testing.M) {
 		Serve()
 		return
 	}
+	testneeds.Isolate()
 	// go-plugin leaves directories behind.
 	tmp, err := os.MkdirTemp("", "jp")
 	if err != nil {

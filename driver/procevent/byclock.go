@@ -17,13 +17,13 @@ import (
 // The kernel keeps it readable until the process has been waited for.
 const pfForkNoExec = 0x40
 
-// execPollEvery is the polling interval when the kernel doesn't stamp execs.
+// execPollEvery is the polling interval where no connector reports execs.
 const execPollEvery = 200 * time.Microsecond
 
-// execByClock detects the process's exec by polling. The stamp is the last moment at which
-// it hadn't executed yet. An exec before Watch is indistinguishable from one now, and
-// counts as one.
-func (w *Watcher) execByClock(timeout time.Duration) (Stamp, error) {
+// execByPolling waits for the exec without the connector. Without BPF too, the stamp is the last
+// moment at which the process hadn't executed yet. An exec before Watch is then indistinguishable
+// from one now, and counts as one.
+func (w *Watcher) execByPolling(timeout time.Duration) (Stamp, error) {
 	before := machine.Mono()
 	for deadline := time.Now().Add(timeout); ; {
 		fds := []unix.PollFd{{Fd: int32(w.pidfd), Events: unix.POLLIN}}
@@ -32,7 +32,11 @@ func (w *Watcher) execByClock(timeout time.Duration) (Stamp, error) {
 			return Stamp{}, fmt.Errorf("wait for an exec of %d: %w", w.pid, err)
 		}
 		now := machine.Mono()
-		if !executedNothing(w.pid) {
+		if ns := w.execByBPF(); ns != 0 {
+			w.closeExec()
+			return Stamp{MonoNs: ns, Source: SourceBPF}, nil
+		}
+		if w.exec == nil && !executedNothing(w.pid) {
 			return Stamp{MonoNs: before, Source: SourceClock}, nil
 		}
 		if fds[0].Revents != 0 {

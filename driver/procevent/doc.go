@@ -24,7 +24,8 @@
 //
 // Execs come from BPF, the connector or our own clock. The connector reads the clock a
 // few calls after the tracepoint, and is late by milliseconds if the process loses its
-// core in between. So with BPF, the connector only wakes the watcher.
+// core in between. So with BPF, the connector only wakes the watcher. Inside a PID or
+// network namespace, where the kernel offers no connector, the watcher polls BPF's stamp.
 // BenchmarkStartStampsUnderLoad measures both.
 //
 // Nobody sleeps on an exit: who is woken by it takes the core from the process

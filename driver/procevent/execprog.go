@@ -1,17 +1,19 @@
 package procevent
 
-// openBPFExec stamps the next exec of process pid at the raw tracepoint sched_process_exec.
+// openBPFExec stamps the next exec of a process at the raw tracepoint sched_process_exec.
 func openBPFExec(pid int) (*probe, error) {
-	return attachProbe("sched_process_exec", func(mapFd int) []byte { return execProgram(uint32(pid), mapFd) })
+	process, err := identify(pid)
+	if err != nil {
+		return nil, err
+	}
+	return attachProbe("sched_process_exec", func(mapFd int) []byte { return execProgram(process, mapFd) })
 }
 
 // execProgram stores CLOCK_MONOTONIC in element 0 of the map at the first exec of
-// process pid. Later execs, such as those of an entrypoint script, leave it unchanged.
-func execProgram(pid uint32, mapFd int) []byte {
-	return assemble([]insn{
-		{code: insnCall, imm: helperPidTgid},
-		{code: insnRsh64Imm, imm: 32},                // r0 >>= 32: the thread group
-		{code: insnJneImm, imm: int32(pid), off: 12}, // if r0 != pid goto out
+// a process. Later execs, such as those of an entrypoint script, leave it unchanged.
+func execProgram(process identity, mapFd int) []byte {
+	return assemble(process.loadCurrentPid(), []insn{
+		{code: insnJneImm, imm: process.pid, off: 12}, // if r0 != pid goto out
 		{code: insnCall, imm: helperKtime},
 		{code: insnMov64Reg, dst: 6, src: 0},
 		{code: insnStoreImm32, dst: 10, off: -4}, // the key 0, on the stack

@@ -3,6 +3,7 @@ package procevent
 import (
 	"fmt"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"unsafe"
 
@@ -21,26 +22,26 @@ type bpfExit struct {
 
 // The instructions and helpers of linux/bpf.h that the programs use.
 const (
-	insnCall       = 0x85
-	insnExit       = 0x95
-	insnMov64Imm   = 0xb7
-	insnMov64Reg   = 0xbf
-	insnAdd64Imm   = 0x07
-	insnRsh64Imm   = 0x77
-	insnJeqReg     = 0x1d
-	insnJneReg     = 0x5d
-	insnJeqImm     = 0x15
-	insnJneImm     = 0x55
-	insnLdImm64    = 0x18
-	insnLoad       = 0x79 // dst = *(u64 *)(src + off)
-	insnStoreImm32 = 0x62 // *(u32 *)(dst + off) = imm
-	insnStoreReg32 = 0x63 // *(u32 *)(dst + off) = src
-	insnStoreReg   = 0x7b // *(u64 *)(dst + off) = src
-	pseudoMapFd    = 1
-	helperLookup   = 1
-	helperKtime    = 5
-	helperPidTgid  = 14
-	helperCgroupID = 80
+	insnCall        = 0x85
+	insnExit        = 0x95
+	insnMov64Imm    = 0xb7
+	insnMov64Reg    = 0xbf
+	insnAdd64Imm    = 0x07
+	insnJeqReg      = 0x1d
+	insnJneReg      = 0x5d
+	insnJeqImm      = 0x15
+	insnJneImm      = 0x55
+	insnLdImm64     = 0x18
+	insnLoad        = 0x79 // dst = *(u64 *)(src + off)
+	insnLoad32      = 0x61 // dst = *(u32 *)(src + off)
+	insnStoreImm32  = 0x62 // *(u32 *)(dst + off) = imm
+	insnStoreReg32  = 0x63 // *(u32 *)(dst + off) = src
+	insnStoreReg    = 0x7b // *(u64 *)(dst + off) = src
+	pseudoMapFd     = 1
+	helperLookup    = 1
+	helperKtime     = 5
+	helperCgroupID  = 80
+	helperNsPidTgid = 120
 )
 
 type insn struct {
@@ -50,7 +51,8 @@ type insn struct {
 	imm      int32
 }
 
-func assemble(prog []insn) []byte {
+func assemble(parts ...[]insn) []byte {
+	prog := slices.Concat(parts...)
 	b := make([]byte, 0, 8*len(prog))
 	for _, i := range prog {
 		regs := i.dst | i.src<<4
@@ -65,12 +67,10 @@ func assemble(prog []insn) []byte {
 }
 
 // exitProgram stores CLOCK_MONOTONIC in element 0 of the map when a thread of
-// process pid exits, and in element 1 when another one of the cgroup does.
-func exitProgram(pid uint32, cgroup uint64, mapFd int) []byte {
-	return assemble([]insn{
-		{code: insnCall, imm: helperPidTgid},
-		{code: insnRsh64Imm, imm: 32},                 // r0 >>= 32: the thread group
-		{code: insnMov64Imm, dst: 1, imm: int32(pid)}, // pids are at most 2^22
+// a process exits, and in element 1 when another one of the cgroup does.
+func exitProgram(process identity, cgroup uint64, mapFd int) []byte {
+	return assemble(process.loadCurrentPid(), []insn{
+		{code: insnMov64Imm, dst: 1, imm: process.pid},
 		{code: insnMov64Imm, dst: 7, imm: 0},
 		{code: insnJeqReg, dst: 0, src: 1, off: 5}, // if r0 == r1 goto stamp
 		{code: insnMov64Imm, dst: 7, imm: 1},
@@ -177,8 +177,12 @@ func attachProbe(tracepoint string, program func(mapFd int) []byte) (_ *probe, e
 }
 
 func openBPFExit(pid int, cgroup string) (*bpfExit, error) {
+	process, err := identify(pid)
+	if err != nil {
+		return nil, err
+	}
 	id := cgroupID(cgroup)
-	p, err := attachProbe("sched_process_exit", func(mapFd int) []byte { return exitProgram(uint32(pid), id, mapFd) })
+	p, err := attachProbe("sched_process_exit", func(mapFd int) []byte { return exitProgram(process, id, mapFd) })
 	if err != nil {
 		return nil, err
 	}
@@ -225,7 +229,10 @@ func OpenExitWord(watcher, fd int) (*ExitWord, error) {
 }
 
 // Load returns the word: as long as it stays the same, no thread has exited.
-func (x *ExitWord) Load() uint64 { return atomic.LoadUint64((*uint64)(unsafe.Pointer(&x.page[0]))) }
+func (x *ExitWord) Load() uint64 { return loadWord(x.page) }
+
+// loadWord reads a map's first word, which a program may be writing.
+func loadWord(page []byte) uint64 { return atomic.LoadUint64((*uint64)(unsafe.Pointer(&page[0]))) }
 
 // Close lets go of the word.
 func (x *ExitWord) Close() error { return unix.Munmap(x.page) }

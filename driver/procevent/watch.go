@@ -70,21 +70,22 @@ func Watch(pid int, opt Options) (*Watcher, error) {
 		return nil, fmt.Errorf("open pidfd of %d: %w", pid, err)
 	}
 	w := &Watcher{pid: pid, pidfd: fd, shared: opt.Cgroup != ""}
+	var noConnector, noExec error
 	if !opt.NoConnector {
-		if w.conn, err = openConnector(pid); err != nil {
-			w.conn = nil
-			w.reasons = errors.Join(w.reasons, fmt.Errorf("process connector: %w", err))
-		}
+		w.conn, noConnector = openConnector(pid)
 	}
-	if err := w.openExit(opt); err != nil {
-		w.reasons = errors.Join(w.reasons, err)
+	noExit := w.openExit(opt)
+	// If BPF failed for the exit, noExit already says why.
+	if w.ExitWordFD() >= 0 {
+		w.exec, noExec = openBPFExec(pid)
 	}
-	// If BPF failed for the exit, Missing already says why.
-	if w.conn != nil && w.ExitWordFD() >= 0 {
-		w.exec, err = openBPFExec(pid)
-		if err != nil {
-			w.reasons = errors.Join(w.reasons, fmt.Errorf("bpf for the exec: %w", err))
-		}
+	// With BPF for both stamps, the connector would only save some polling.
+	if noConnector != nil && w.exec == nil {
+		w.reasons = fmt.Errorf("process connector: %w", noConnector)
+	}
+	w.reasons = errors.Join(w.reasons, noExit)
+	if noExec != nil {
+		w.reasons = errors.Join(w.reasons, fmt.Errorf("bpf for the exec: %w", noExec))
 	}
 	return w, nil
 }
@@ -97,7 +98,7 @@ func Stamps() bool {
 		return false
 	}
 	defer w.Close()
-	return w.conn != nil // exits have other sources besides, execs need it
+	return w.conn != nil || w.exec != nil // exits have other sources besides, execs need one of these
 }
 
 // exitSource tells when the process exited, once it has been waited for.
@@ -133,12 +134,12 @@ func (w *Watcher) openExit(opt Options) (missing error) {
 func (w *Watcher) Missing() error { return w.reasons }
 
 // Exec waits for the process's first exec since Watch and returns its stamp. On
-// a host without the process connector that is our own clock's, so the caller
+// a host with neither BPF nor the connector that is our own clock's, so the caller
 // calls it at the moment when it knows that the process is about to exec. ErrDied:
 // the process ended without an exec; ErrTimeout: it did neither in time.
 func (w *Watcher) Exec(timeout time.Duration) (Stamp, error) {
 	if w.conn == nil {
-		return w.execByClock(timeout)
+		return w.execByPolling(timeout)
 	}
 	fds := []unix.PollFd{
 		{Fd: int32(w.conn.fd), Events: unix.POLLIN},
@@ -172,12 +173,18 @@ func (w *Watcher) Exec(timeout time.Duration) (Stamp, error) {
 // execStamp returns the best stamp of the exec that the connector has reported. The
 // kernel passes the tracepoint before it calls the connector (exec_binprm in fs/exec.c).
 func (w *Watcher) execStamp() Stamp {
-	if w.exec != nil {
-		if ns := int64(native.Uint64(w.exec.page)); ns != 0 {
-			return Stamp{MonoNs: ns, Source: SourceBPF}
-		}
+	if ns := w.execByBPF(); ns != 0 {
+		return Stamp{MonoNs: ns, Source: SourceBPF}
 	}
 	return Stamp{MonoNs: w.conn.exec, Source: SourceConnector}
+}
+
+// execByBPF returns the time of the exec, or 0 if BPF has stamped none.
+func (w *Watcher) execByBPF() int64 {
+	if w.exec == nil {
+		return 0
+	}
+	return int64(loadWord(w.exec.page))
 }
 
 func (w *Watcher) closeExec() {

@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == "threads" {
 		threads(os.Args[2])
 	}
+	testneeds.IsolateFiles() // the connector, taskstats and the trace know only the machine's own pids
 	os.Exit(m.Run())
 }
 
@@ -159,6 +160,42 @@ func TestStampsMatchTheTracepointsUnderBusyLoops(t *testing.T) {
 	needBPF(t)
 	busy(t, 4)
 	measure(t, Options{}, 15, "/bin/sleep", "0.005")
+}
+
+func TestStampsWithoutTheConnectorUnderBusyLoops(t *testing.T) {
+	needBPF(t)
+	busy(t, 4)
+	measure(t, Options{NoConnector: true}, 15, "/bin/sleep", "0.005")
+}
+
+// A watcher in a PID namespace knows the process by another pid than the kernel's programs see.
+func TestStampsInsideAPIDNamespace(t *testing.T) {
+	if os.Getpid() != 1 {
+		needBPF(t)
+		inside := exec.CommandContext(t.Context(), "unshare", "--pid", "--net", "--fork", "--mount-proc", os.Args[0], "-test.run=^"+t.Name()+"$")
+		if out, err := inside.CombinedOutput(); err != nil {
+			t.Fatalf("%v:\n%s", err, out)
+		}
+		return
+	}
+	cmd, open := gated(t, "/bin/sleep", "0.05")
+	w, err := Watch(cmd.Process.Pid, Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	open()
+	start, err := w.Exec(time.Minute)
+	if err := errors.Join(err, cmd.Wait(), w.Missing()); err != nil {
+		t.Fatal(err)
+	}
+	end := w.Exit()
+	if start.Source != SourceBPF || end.Source != SourceBPF || end.MonoNs-start.MonoNs < 50e6 {
+		t.Errorf("got %+v to %+v, want at least 50 ms by BPF", start, end)
+	}
+	if !Stamps() {
+		t.Error("Stamps reports that the kernel stamps nothing")
+	}
 }
 
 // The fallbacks are measured, not held to the millisecond.

@@ -28,6 +28,9 @@ import (
 func TestMain(m *testing.M) {
 	switch filepath.Base(os.Args[0]) {
 	case "joule-shim":
+		if os.Getenv(noProbesVariable) != "" {
+			refuseProbes()
+		}
 		os.Exit(Run(os.Args[1:]))
 	case InitName:
 		os.Exit(Init(os.Args[1:]))
@@ -42,6 +45,7 @@ func TestMain(m *testing.M) {
 	case "cpuprobe":
 		os.Exit(cpuProbe(os.Args[1]))
 	}
+	testneeds.IsolateFiles() // the trace knows only the machine's own pids
 	os.Exit(machinetest.Run(m))
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -14,12 +15,33 @@ import (
 	"github.com/joulecloud/joule/driver/statefile"
 )
 
-// unstamped has the shim run in a network namespace of its own, where the kernel
-// tells nobody of an exec.
+// noProbesVariable makes the test's shim call refuseProbes.
+const noProbesVariable = "JOULE_TEST_NO_PROBES"
+
+// refuseProbes lets every attempt of this process to attach a BPF program to a tracepoint fail.
+func refuseProbes() {
+	const load, ifEqual, end = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_RET
+	filter := []unix.SockFilter{
+		{Code: load, K: 0}, // the system call
+		{Code: ifEqual, K: unix.SYS_BPF, Jf: 3},
+		{Code: load, K: 16}, // its first argument
+		{Code: ifEqual, K: unix.BPF_RAW_TRACEPOINT_OPEN, Jf: 1},
+		{Code: end, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)},
+		{Code: end, K: unix.SECCOMP_RET_ALLOW},
+	}
+	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
+	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, uintptr(unsafe.Pointer(&program)))
+	if errno != 0 {
+		panic(errno)
+	}
+}
+
+// unstamped has the shim run without BPF, and in a network namespace of its own,
+// where the kernel tells nobody of an exec.
 func (x *task) unstamped() *Proc {
 	x.env.tb.Helper()
 	path := filepath.Join(x.dir, "unstamped")
-	if err := os.WriteFile(path, []byte("#!/bin/sh\nexec unshare -n "+x.env.as("joule-shim")+` "$@"`+"\n"), 0o755); err != nil {
+	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+noProbesVariable+"=1 exec unshare -n "+x.env.as("joule-shim")+` "$@"`+"\n"), 0o755); err != nil {
 		x.env.tb.Fatal(err)
 	}
 	p, err := Launch(x.env.tb.Context(), path, x.dir, x.spec)

@@ -57,6 +57,7 @@ var buildOnce = sync.OnceValues(func() ([]byte, error) {
 })
 
 func TestMain(m *testing.M) {
+	testneeds.Isolate()
 	dir, err := os.MkdirTemp("", "servertorture")
 	if err != nil {
 		panic(err)

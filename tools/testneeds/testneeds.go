@@ -1,4 +1,4 @@
-// Package testneeds skips tests that need more than the machine allows.
+// Package testneeds skips tests that need more than the machine allows, and keeps root's tests from changing it.
 package testneeds
 
 import (
@@ -12,11 +12,14 @@ import (
 )
 
 // Root skips the test unless it runs as a machine's real root. A container's root may not mount
-// file systems, or create namespaces and cgroups.
+// file systems, or create namespaces and cgroups. The package's TestMain must have called Isolate.
 func Root(t testing.TB) {
 	t.Helper()
 	if err := WhyNotRoot(); err != nil {
 		t.Skip("needs " + err.Error())
+	}
+	if !IsIsolated() {
+		t.Fatal("this test could change the machine: call testneeds.Isolate in the package's TestMain")
 	}
 }
 

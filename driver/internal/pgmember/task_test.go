@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 	if os.Args[0] == program {
 		os.Exit(Main(os.Args[1:]))
 	}
+	testneeds.Isolate()
 	os.Exit(m.Run())
 }
 

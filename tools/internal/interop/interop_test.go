@@ -32,6 +32,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, foreignTask(os.Args[1:]))
 		os.Exit(1)
 	}
+	testneeds.Isolate()
 	os.Exit(m.Run())
 }
 
