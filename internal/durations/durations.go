@@ -1,13 +1,26 @@
-// Package durations formats lengths of time for people.
+// Package durations reads and formats lengths of time for people.
 package durations
 
 import (
 	"fmt"
 	"math"
+	"regexp"
+	"strconv"
 	"time"
 )
 
 const day = 24 * time.Hour
+
+var leadingDays = regexp.MustCompile(`^(\d{1,6})d(.*)$`)
+
+// Parse is time.ParseDuration, but the text may also begin with whole days of 24 hours, as in "2d" and "1d12h".
+func Parse(text string) (time.Duration, error) {
+	if m := leadingDays.FindStringSubmatch(text); m != nil {
+		days, _ := strconv.Atoi(m[1]) // the pattern has checked it
+		text = fmt.Sprintf("%dh%s", 24*days, m[2])
+	}
+	return time.ParseDuration(text)
+}
 
 // Exact formats milliseconds as flags and configuration files take them, such as "1h30m0s".
 // Beyond the 292 years that a time.Duration holds, it gives the milliseconds.

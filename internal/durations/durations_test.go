@@ -27,3 +27,18 @@ func TestFormats(t *testing.T) {
 		t.Errorf("beyond a time.Duration: got %q", got)
 	}
 }
+
+func TestParse(t *testing.T) {
+	for text, want := range map[string]time.Duration{"2d": 48 * time.Hour, "1d12h30m": 2190 * time.Minute, "0d": 0, "90s": 90 * time.Second, "-1h": -time.Hour} {
+		got, err := Parse(text)
+		if err != nil || got != want {
+			t.Errorf("%q: got %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "d", "2", "-2d", "1.5d", "1d2", "1d-1h", "1d1d", "1h1d", "2days", "999999d", "1-00:00:00", "02:00:00"} {
+		got, err := Parse(text)
+		if err == nil {
+			t.Errorf("%q: got %v, want an error", text, got)
+		}
+	}
+}

@@ -209,7 +209,7 @@ func setPolicy(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	slice, err := time.ParseDuration(sliceText)
+	slice, err := durations.Parse(sliceText)
 	ms := slice.Milliseconds()
 	if err != nil || ms < 1 || uint64(ms) > frame.Uint32Max || slice != time.Duration(ms)*time.Millisecond {
 		return frame.Invalidf("", "--slice: must be a duration of whole milliseconds such as 60s, more than 0 (got %q)", frame.Short(sliceText))

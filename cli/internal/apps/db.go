@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/postgres"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -336,7 +337,7 @@ func restoreTime(text string, now time.Time) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
-	if ago, err := time.ParseDuration(strings.TrimSuffix(text, " ago")); err == nil && ago > 0 {
+	if ago, err := durations.Parse(strings.TrimSuffix(text, " ago")); err == nil && ago > 0 {
 		return now.Add(-ago), nil
 	}
 	plain := strings.Replace(strings.TrimSuffix(strings.ToUpper(text), " UTC"), "T", " ", 1)

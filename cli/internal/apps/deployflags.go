@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/secrets"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -215,7 +216,7 @@ func readReadiness(in *frame.Invocation, s *app.Spec) (err error) {
 	}
 	if text := ""; given(in, "start-limit", &text) {
 		s.StartLimitGiven = text != ""
-		if s.StartLimit, err = time.ParseDuration(cmp.Or(text, s.UsualStartLimit().String())); err != nil || s.StartLimit < 5*time.Second || s.StartLimit > 2*time.Hour {
+		if s.StartLimit, err = durations.Parse(cmp.Or(text, s.UsualStartLimit().String())); err != nil || s.StartLimit < 5*time.Second || s.StartLimit > 2*time.Hour {
 			return frame.Invalidf("", "--start-limit: must be a time from 5s to 2h (got %q)", frame.Short(text))
 		}
 	}

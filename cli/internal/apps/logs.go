@@ -3,7 +3,6 @@ package apps
 import (
 	"io"
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -23,16 +22,6 @@ func logsCommand(b *frame.Builder) *cli.Command {
 			frame.TextFlag("since", "only lines from the last `TIME`, such as 30m or 2d"), frame.TextFlag("task", "only the task with this `LEASE`"), frame.CustomerFlag()}})
 }
 
-// sinceMs reads --since, which may be in days too: logs are kept for 30.
-func sinceMs(in *frame.Invocation) (uint64, error) {
-	if number, inDays := strings.CutSuffix(in.CLI.String("since"), "d"); inDays {
-		if days, err := strconv.ParseUint(number, 10, 16); err == nil && days > 0 {
-			return days * 24 * uint64(time.Hour/time.Millisecond), nil
-		}
-	}
-	return in.DurationFlag("since", time.Second)
-}
-
 // onlyNewLines reports whether the command is to print nothing of what is there already.
 func onlyNewLines(in *frame.Invocation) bool {
 	return in.CLI.String("tail") == "0" && in.CLI.Bool("follow")
@@ -40,7 +29,7 @@ func onlyNewLines(in *frame.Invocation) bool {
 
 func logRequest(in *frame.Invocation) (*joulev1.ReadLogRequest, error) {
 	req := &joulev1.ReadLogRequest{Job: in.Arg(0), Tail: 100}
-	ms, err := sinceMs(in)
+	ms, err := in.DurationFlag("since", time.Second)
 	if err != nil {
 		return nil, err
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/bucket"
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/settlement/dimension"
@@ -242,8 +243,8 @@ func readJobTimes(in *frame.Invocation, o *frame.JobOptions) error {
 		if text == "" && !in.CLI.IsSet(flag) {
 			return nil
 		}
-		if *into, err = time.ParseDuration(text); err != nil || *into < time.Second || *into > most {
-			return frame.Invalidf("", "--%s: must be a time from 1s to 8760h, such as 30m (got %q)", flag, frame.Short(text))
+		if *into, err = durations.Parse(text); err != nil || *into < time.Second || *into > most {
+			return frame.Invalidf("", "--%s: must be a time from 1s to 365d, such as 30m or 1d12h (got %q)", flag, frame.Short(text))
 		}
 		return nil
 	}

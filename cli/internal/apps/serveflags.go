@@ -13,6 +13,7 @@ import (
 	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/internal/model"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/secrets"
@@ -55,7 +56,7 @@ func readTime(in *frame.Invocation, f timeFlag) error {
 		*f.into = f.usual
 		return nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := durations.Parse(text)
 	if err != nil || d < f.least || d > f.most {
 		return frame.Invalidf("", "--%s: must be a time from %v to %v, such as 90s (got %q)", f.name, f.least, f.most, frame.Short(text))
 	}

@@ -3,11 +3,11 @@ package frame
 import (
 	"crypto/rand"
 	"encoding/hex"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/cli/sshkey"
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -42,10 +42,8 @@ func (in *Invocation) Expiry() (int64, error) {
 	}
 	text, now := in.CLI.String("expires"), time.Now()
 	_, at, _ := in.TimeFlag("expires")
-	if d, err := time.ParseDuration(text); err == nil {
+	if d, err := durations.Parse(text); err == nil {
 		at = now.Add(d).UnixMilli()
-	} else if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
-		at = now.AddDate(0, 0, int(days)).UnixMilli()
 	}
 	if at <= now.UnixMilli() {
 		return 0, Invalidf("", "--expires: must be in the future: a date such as %s, a timestamp, or a duration such as 90d (got %q)", now.AddDate(0, 3, 0).Format(time.DateOnly), Short(text))

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"github.com/joulecloud/joule/internal/durations"
 )
 
 // GlobalFlags returns the flags that every command takes.
@@ -108,7 +110,7 @@ func (in *Invocation) DurationFlag(flag string, least time.Duration) (uint64, er
 
 // ParseMs reads a duration of whole milliseconds that is not shorter than least.
 func ParseMs(field, text string, least time.Duration) (uint64, error) {
-	d, err := time.ParseDuration(text)
+	d, err := durations.Parse(text)
 	if err != nil || d < least || d%time.Millisecond != 0 {
 		return 0, Invalidf("", "%s: must be a duration of whole milliseconds such as 60s or 504h, at least %v (got %q)", field, least, Short(text))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/contexts"
 	"github.com/joulecloud/joule/cli/internal/events"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/money"
 	"github.com/joulecloud/joule/settlement/textfile"
@@ -117,7 +118,7 @@ func (in *Invocation) checkGlobals() error {
 	}
 	text := in.CLI.String("timeout")
 	var err error
-	if in.Timeout, err = time.ParseDuration(text); err != nil || in.Timeout <= 0 {
+	if in.Timeout, err = durations.Parse(text); err != nil || in.Timeout <= 0 {
 		faults = append(faults, fmt.Errorf("--timeout: must be a duration such as 10s, more than 0 (got %q)", text))
 	}
 	if len(faults) == 0 {

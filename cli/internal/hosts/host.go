@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/textfile"
 )
@@ -103,7 +104,7 @@ func retireHost(in *frame.Invocation) error {
 
 func drainHost(in *frame.Invocation) error {
 	text := in.CLI.String("deadline")
-	deadline, err := time.ParseDuration(text)
+	deadline, err := durations.Parse(text)
 	if err != nil || deadline < time.Second {
 		return frame.Invalidf("", "--deadline: must be a duration of at least 1s, such as 30m (got %q)", frame.Short(text))
 	}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/driver/join/invitation"
+	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/internal/lanaddr"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -57,10 +57,7 @@ func invitationTerms(in *frame.Invocation) (*joulev1.CreateInvitationRequest, er
 		return nil, frame.Invalidf("", "--login: works for one machine only, because the login can withdraw the supplier's money (got --uses %d)", uses)
 	}
 	text := in.CLI.String("for")
-	life, _ := time.ParseDuration(text)
-	if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
-		life = time.Duration(days) * 24 * time.Hour
-	}
+	life, _ := durations.Parse(text)
 	if life < time.Second || life.Milliseconds() > ledger.InvitationMsMax {
 		return nil, frame.Invalidf("", "--for: must be a time such as 7d or 2h, up to 366d (got %q)", frame.Short(text))
 	}
