@@ -30,6 +30,9 @@ func Main(ctx context.Context, deps Deps, args []string) int {
 func Run(ctx context.Context, deps Deps, args []string) error {
 	app := App(deps)
 	app.Setup()
+	if err := checkFlags(app, args); err != nil {
+		return err
+	}
 	return app.RunContext(ctx, arrange(app, args))
 }
 

@@ -12,17 +12,16 @@ import (
 
 // arrange puts a command line into the order that urfave/cli reads: global
 // flags, the command, its flags, "--", its arguments. What it doesn't know it
-// leaves for urfave/cli to refuse. A request for help drops everything but the
+// leaves for checkFlags to refuse. A request for help drops everything but the
 // command, since help takes no arguments.
 func arrange(app *cli.App, args []string) []string {
 	if len(args) == 0 {
 		return args
 	}
-	a := arranger{globalFlags: app.Flags, commands: app.Commands}
-	a.read(args[1:])
+	a := readLine(app, args[1:])
 	out := append([]string{args[0]}, a.globals...)
 	switch {
-	case a.help && (len(a.rest) == 0 || len(a.commands) == 0):
+	case a.help && !a.hasUnknownCommand():
 		return append(slices.Concat(args[:1], a.path), "--help")
 	case a.open == &a.globals:
 		return out // ends in the flag: nothing may follow and be taken for its value
@@ -36,6 +35,25 @@ func arrange(app *cli.App, args []string) []string {
 	return out
 }
 
+// checkFlags refuses the first flag that the command doesn't have. urfave/cli can't be left to do that: it
+// answers -h and -v with exit code 0 wherever they stand, although other programs give them a value.
+func checkFlags(app *cli.App, args []string) error {
+	a := readLine(app, args[min(1, len(args)):])
+	if a.help && !a.hasUnknownCommand() {
+		return nil
+	}
+	known := slices.Concat(a.flags, a.globalFlags)
+	if len(a.path) == 0 && len(a.rest) > 0 {
+		known = a.globalFlags // --version must stand alone
+	}
+	for _, flag := range a.typed {
+		if flag == "-h" || find(known, strings.TrimLeft(flag, "-")) == nil {
+			return frame.UnknownFlag(flag, strings.Join(append([]string{app.Name}, a.path...), " "))
+		}
+	}
+	return nil
+}
+
 // arranger sorts the words of a command line.
 type arranger struct {
 	globalFlags []cli.Flag
@@ -43,13 +61,25 @@ type arranger struct {
 	flags       []cli.Flag     // of the last command of the path
 
 	globals, path, locals, rest []string
+	typed                       []string // the flags with their dashes, and without their values
 	help                        bool
 	raw                         bool      // the command parses rest by itself
 	open                        *[]string // globals or locals, if the last word was a flag without its value
 }
 
+// readLine sorts the words after the program's name. --version is a flag of the bare program, not a global one.
+func readLine(app *cli.App, words []string) *arranger {
+	globalFlags := slices.DeleteFunc(slices.Clone(app.Flags), func(f cli.Flag) bool { return f == cli.VersionFlag })
+	a := &arranger{globalFlags: globalFlags, commands: app.Commands, flags: []cli.Flag{cli.VersionFlag}}
+	a.read(words)
+	return a
+}
+
+func (a *arranger) hasUnknownCommand() bool { return len(a.rest) > 0 && len(a.commands) > 0 }
+
+// read stops at an unknown command, which is then the mistake to report rather than its flags.
 func (a *arranger) read(words []string) {
-	for len(words) > 0 {
+	for len(words) > 0 && !a.hasUnknownCommand() {
 		given, word := words[0], plainArg(words[0])
 		words = words[1:]
 		switch {
@@ -65,6 +95,9 @@ func (a *arranger) read(words []string) {
 			a.word(word)
 			if a.raw {
 				a.rest = plainArgs(words)
+				if slices.Contains(words[:max(len(words)-1, 0)], "-h") {
+					a.typed = append(a.typed, "-h")
+				}
 				return
 			}
 			if a.isRun() && len(a.rest) > 0 {
@@ -107,11 +140,17 @@ func (a *arranger) word(word string) {
 // words after it.
 func (a *arranger) flag(given string, words []string) []string {
 	word := plainArg(given)
-	name, _, joined := strings.Cut(strings.TrimLeft(word, "-"), "=")
-	if name == "help" || name == "h" {
+	typed, _, joined := strings.Cut(word, "=")
+	name := strings.TrimLeft(typed, "-")
+	if name == "h" {
+		typed = "-h"
+	}
+	// Before anything but a command, -h is another program's flag, such as Docker's -h HOST.
+	if name == "help" || name == "h" && !joined && (len(words) == 0 || len(a.commands) > 0) {
 		a.help = true
 		return words
 	}
+	a.typed = append(a.typed, typed)
 	into, f := &a.locals, find(a.flags, name)
 	if f == nil {
 		f = find(a.globalFlags, name)

@@ -34,7 +34,7 @@ func TestArrange(t *testing.T) {
 		{"an unknown global flag stays", "joule --frob status", "joule --frob status"},
 		{"a flag without its value ends the line", "joule mint 1 --ref", "joule mint --ref"},
 		{"a global one as well", "joule status --addr", "joule --addr"},
-		{"an unknown command", "joule lese list --open", "joule --open -- lese list"},
+		{"an unknown command", "joule lese list --open", "joule -- lese"},
 	} {
 		if got := strings.Join(arrange(app, strings.Fields(tt.in)), " "); got != tt.want {
 			t.Errorf("%s: arrange(%q): got %q, want %q", tt.name, tt.in, got, tt.want)

@@ -77,8 +77,7 @@ func completions(app *cli.App, words []string) []string {
 		words = []string{""}
 	}
 	typed := words[len(words)-1]
-	a := arranger{globalFlags: app.Flags, commands: app.Commands}
-	a.read(words[:len(words)-1])
+	a := readLine(app, words[:len(words)-1])
 	var candidates []string
 	switch {
 	case a.open != nil: // a flag's value

@@ -56,6 +56,9 @@ func login(in *frame.Invocation) error {
 	}
 	name := in.CLI.String("context")
 	if in.Arg(0) == "" && !in.OnCommandLine("addr") {
+		if in.OnCommandLine("token-file") {
+			return frame.Invalidf(in.Synopsis(), "URL: missing, but --token-file needs it")
+		}
 		if name != "" {
 			if err := in.Contexts().Use(name); err != nil {
 				return frame.Failf(frame.ExitNotFound, frame.HintContexts, "%v", err)

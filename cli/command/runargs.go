@@ -19,8 +19,10 @@ func (a *arranger) afterImage(words []string) {
 		case word == "--":
 			a.rest = append(a.rest, words[1:]...)
 			return
-		case a.ownFlag(word) > 0, word == "--help", word == "-h":
+		case a.ownFlag(word) > 0, word == "--help", word == "-h" && len(words) == 1:
 			words = a.flag(word, words[1:])
+		case isFlag(word) && len(a.rest) == 1 && (a.path[0] == "exec" || a.path[0] == "ssh"):
+			words = a.flag(word, words[1:]) // these two have no entrypoint that could take it
 		case dashes:
 			a.rest, words = append(a.rest, word), words[1:]
 		default:
@@ -46,7 +48,7 @@ func (a *arranger) ownFlag(word string) int {
 	name, _, joined := strings.Cut(strings.TrimLeft(word, "-"), "=")
 	f, ok := find(slices.Concat(a.flags, a.globalFlags), name).(cli.DocGenerationFlag)
 	switch {
-	case !ok || !isFlag(word) || len(name) == 1 || name == "version" || name == "help":
+	case !ok || !isFlag(word) || len(name) == 1 || name == "help":
 		return 0
 	case f.TakesValue() && !joined:
 		return 2

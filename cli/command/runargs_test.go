@@ -16,6 +16,7 @@ func TestRunTellsItsFlagsFromTheCommand(t *testing.T) {
 		{line: "img|df|-h|--help", command: "df|-h|--help"},
 		{line: "img|train|--name|x|--output|json", command: "train|--name|x|--output|json"},
 		{line: "img|-i|a.mp4|--name|x", command: "-i|a.mp4|--name|x"},
+		{line: "img|-h|db|-v", command: "-h|db|-v"},
 		{line: "img|--version", command: "--version"},
 		{line: "img|grep|-r|--|-x", command: "grep|-r|--|-x"},
 		{line: "img|--name|x|--|git|log|--|f", command: "git|log|--|f", name: "x"},

@@ -146,6 +146,8 @@ func readNumber(in *frame.Invocation, n numberFlag) error {
 	switch n.name {
 	case "memory", "disk", "log-keep", "log-buffer", "gpu-memory":
 		text, field = inMiB(text), field+" (MiB)"
+	case "gpus":
+		field += " (a count; --gpu chooses the model)"
 	case "cpu":
 		text, field = inMHz(text), field+" (MHz, or such as 4cores; a core has about 2500)"
 	}

@@ -55,6 +55,9 @@ func readMounts(in *frame.Invocation, memoryMiB int) (mounts volume.Mounts, _ er
 					err = fmt.Errorf("%q overlaps with the directory of --%s", m.Path, dir)
 				}
 			}
+			if source, _, _ := strings.Cut(text, ":"); err != nil && flag == "volume" && strings.ContainsAny(source, `./\~`) {
+				return nil, frame.Invalidf(frame.HintLocalDir, "--%s: %v", flag, err)
+			}
 			if err != nil {
 				return nil, frame.Invalidf("", "--%s: %v", flag, err)
 			}

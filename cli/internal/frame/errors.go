@@ -1,6 +1,7 @@
 package frame
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -255,7 +256,7 @@ func UsageFault(c *cli.Context, err error, _ bool) error {
 	hint := fmt.Sprintf("joule%s --help", strings.TrimPrefix(c.Command.HelpName, "joule"))
 	text := err.Error()
 	if name, ok := strings.CutPrefix(text, "flag provided but not defined: -"); ok {
-		return Invalidf(hint, "unknown flag %q", "--"+name)
+		return UnknownFlag("--"+name, c.Command.HelpName)
 	}
 	if name, ok := strings.CutPrefix(text, "flag needs an argument: -"); ok {
 		return Invalidf(hint, "--%s: needs a value", name)
@@ -263,13 +264,18 @@ func UsageFault(c *cli.Context, err error, _ bool) error {
 	return &Fault{Code: ExitInvalid, Cause: err, Hints: []string{hint}}
 }
 
-// UnknownCommand returns the error for a mistyped command, with the nearest name as a hint.
+// UnknownFlag returns the error for a flag that a command, such as "joule run", doesn't have.
+func UnknownFlag(flag, command string) error {
+	return Invalidf(cmp.Or(ourSpelling(flag, command), command+" --help"), "unknown flag %q", flag)
+}
+
+// UnknownCommand returns the error for a mistyped command. Its hint is our word for another program's, or the nearest name.
 func UnknownCommand(name, parent string, commands []*cli.Command) error {
 	hint := parent + " --help"
 	if near := nearest(name, commands); near != "" {
 		hint = fmt.Sprintf("did you mean %q?", near)
 	}
-	return Invalidf(hint, "unknown command %q", name)
+	return Invalidf(cmp.Or(ourSpelling(name, parent), hint), "unknown command %q", name)
 }
 
 // nearest is the command whose name is at most two edits from name, "" if none
