@@ -11,7 +11,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
-	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 func envCommand(b *frame.Builder) *cli.Command {
@@ -51,17 +50,14 @@ func printEnv(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	customers, err := frame.Call(in, frame.Client.ListCustomers, &joulev1.ListCustomersRequest{Customer: in.CLI.String("customer"), PageSize: 2})
+	customer, err := in.Customer()
 	if err != nil {
 		return err
-	}
-	if len(customers.Customers) != 1 {
-		return frame.Invalidf(frame.HintAccounts, "--customer: missing")
 	}
 	// Empty values are printed too, so that none stays from another cluster.
 	variables := map[string]string{
 		"NOMAD_ADDR": cfg.Address, "NOMAD_TOKEN": cfg.SecretID, "NOMAD_CACERT": cfg.TLSConfig.CACert,
-		"NOMAD_NAMESPACE": customers.Customers[0].Namespace,
+		"NOMAD_NAMESPACE": customer.Namespace,
 	}
 	return in.Value(variables, func(w io.Writer) error {
 		for _, name := range slices.Sorted(maps.Keys(variables)) {

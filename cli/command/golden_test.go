@@ -78,7 +78,7 @@ type script struct {
 
 func newScript(t *testing.T) *script {
 	t.Helper()
-	for _, v := range []string{"JOULE_ADDR", "JOULE_CA_FILE", "JOULE_TOKEN_FILE", "JOULE_OUTPUT", "JOULE_TIMEOUT"} {
+	for _, v := range []string{"JOULE_ADDR", "JOULE_CA_FILE", "JOULE_TOKEN_FILE", "JOULE_OUTPUT", "JOULE_TIMEOUT", "JOULE_CONTEXT", "NOMAD_NAMESPACE"} {
 		t.Setenv(v, "") // restores it afterwards
 		os.Unsetenv(v)
 	}

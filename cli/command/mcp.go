@@ -25,7 +25,7 @@ func serveMCP(in *frame.Invocation) error {
 			global = append(global, "--"+flag+"="+in.CLI.String(flag))
 		}
 	}
-	return mcpserver.Serve(in.CLI.Context, in.Deps.In, in.Deps.Out, mcpserver.Config{Version: in.Deps.Version, ReadOnly: in.CLI.Bool("read-only"), Customer: in.CLI.String("customer"),
+	return mcpserver.Serve(in.CLI.Context, in.Deps.In, in.Deps.Out, mcpserver.Config{Version: in.Deps.Version, ReadOnly: in.CLI.Bool("read-only"), Customer: in.CustomerFilter(),
 		Run: func(ctx context.Context, args []string, out io.Writer) bool {
 			deps := in.Deps
 			deps.In, deps.Out, deps.Err, deps.Ask, deps.AskSecret = strings.NewReader(""), out, out, nil, nil

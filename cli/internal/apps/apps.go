@@ -18,7 +18,7 @@ func appsCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{Name: "apps", Usage: "list apps and other jobs, or show the status of one", Args: []string{"[APP]"}, Flags: []cli.Flag{frame.CustomerFlag()}, NotFound: hintApps,
 		Description: "`joule deploy --name APP --print` shows an app's settings.",
 		Run: func(in *frame.Invocation) error {
-			c, err := customer(in)
+			c, err := in.Customer()
 			if err != nil {
 				return err
 			}

@@ -18,18 +18,6 @@ import (
 
 const hintApps = "`joule apps` lists the apps"
 
-// customer returns the one whom --customer names, or the only one whom the token can see.
-func customer(in *frame.Invocation) (*joulev1.CustomerSummary, error) {
-	resp, err := frame.Call(in, frame.Client.ListCustomers, &joulev1.ListCustomersRequest{Customer: in.CLI.String("customer"), PageSize: 2})
-	if err != nil {
-		return nil, err
-	}
-	if len(resp.Customers) != 1 {
-		return nil, frame.Invalidf(frame.HintAccounts, "--customer: missing")
-	}
-	return resp.Customers[0], nil
-}
-
 func deployCommands(b *frame.Builder) []*cli.Command {
 	rolloutFlags := func() []cli.Flag {
 		return []cli.Flag{frame.SwitchFlag("dry-run", "only show what would change"), frame.YesFlag("also overwrite manual edits to the app's job"), frame.CustomerFlag()}
@@ -54,7 +42,7 @@ func withApp(in *frame.Invocation, name string, mustExist bool, do func(*app.Dep
 	if err := app.CheckName(name); err != nil {
 		return frame.Invalidf("", "the app's name: %v", err)
 	}
-	payer, err := customer(in)
+	payer, err := in.Customer()
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ func importSecrets(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}

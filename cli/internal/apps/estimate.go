@@ -35,7 +35,7 @@ func estimate(in *frame.Invocation) error {
 			return frame.Invalidf("", "--var: must be NAME=VALUE (got %q)", frame.Short(v))
 		}
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}

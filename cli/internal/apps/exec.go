@@ -144,7 +144,7 @@ func (o watchedOutput) Write(p []byte) (int, error) {
 
 // withNomad runs do with the customer's name and its part of Nomad's API.
 func withNomad(in *frame.Invocation, do func(customer string, nomad *app.Client) error) error {
-	payer, err := customer(in)
+	payer, err := in.Customer()
 	if err != nil {
 		return err
 	}

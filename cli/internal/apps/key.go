@@ -36,7 +36,7 @@ func createKey(in *frame.Invocation) error {
 		}
 		req.RequestsPerMinute = uint32(n)
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func createKey(in *frame.Invocation) error {
 }
 
 func listKeys(in *frame.Invocation) error {
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func listKeys(in *frame.Invocation) error {
 }
 
 func revokeKey(in *frame.Invocation) error {
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}

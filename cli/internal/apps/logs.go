@@ -53,7 +53,7 @@ func logRequest(in *frame.Invocation) (*joulev1.ReadLogRequest, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	req.Customer = c.GetName()
 	return req, err
 }

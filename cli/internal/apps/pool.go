@@ -43,7 +43,7 @@ func poolCommand(b *frame.Builder) *cli.Command {
 // contain dots.
 func poolArg(in *frame.Invocation) (job, group string, err error) {
 	arg := in.Arg(0)
-	resp, err := frame.Call(in, frame.Client.ListPools, &joulev1.ListPoolsRequest{Customer: in.CLI.String("customer")})
+	resp, err := frame.Call(in, frame.Client.ListPools, &joulev1.ListPoolsRequest{Customer: in.CustomerFilter()})
 	if err != nil {
 		return "", "", err
 	}
@@ -82,7 +82,7 @@ func poolStatus(in *frame.Invocation) error {
 	if err != nil {
 		return err
 	}
-	resp, err := frame.Call(in, frame.Client.GetPool, &joulev1.GetPoolRequest{Customer: in.CLI.String("customer"), Job: job, Group: group})
+	resp, err := frame.Call(in, frame.Client.GetPool, &joulev1.GetPoolRequest{Customer: in.CustomerFilter(), Job: job, Group: group})
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func moveSlot(in *frame.Invocation, drill bool) (err error) {
 			return err
 		}
 	}
-	req := &joulev1.MoveSlotRequest{Customer: in.CLI.String("customer"), Slot: uint32(slot), Drill: drill}
+	req := &joulev1.MoveSlotRequest{Customer: in.CustomerFilter(), Slot: uint32(slot), Drill: drill}
 	if to := in.CLI.String("to"); to != "" {
 		if req.ToLease, err = frame.ParseUint("--to", strings.TrimLeft(to, "Ll"), 1, 1<<63-1); err != nil {
 			return err

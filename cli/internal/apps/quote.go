@@ -3,7 +3,6 @@ package apps
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -78,7 +77,6 @@ func emitPrice(in *frame.Invocation, best *joulev1.HostCost) {
 
 func estimateRun(in *frame.Invocation, run frame.JobSpec) (*joulev1.GroupEstimate, error) {
 	spec := batch.Spec(run)
-	spec.Namespace = cmp.Or(spec.Namespace, os.Getenv("NOMAD_NAMESPACE"))
 	resp, err := frame.Call(in, frame.Client.EstimateJob, &joulev1.EstimateJobRequest{NomadJob: app.Outline(spec.Job())})
 	if err != nil || len(resp.Groups) == 0 {
 		return nil, err

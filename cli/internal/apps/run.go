@@ -35,7 +35,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 		Flags: append(slices.Concat(runResources.flags(), accessFlags(), mountFlags(), frame.LocationFlags("anywhere")),
 			frame.CustomerFlag(), entrypointFlag(), defaultCUDAFlag(), libraryFlag(),
 			&cli.StringFlag{Name: "name", Usage: "job `NAME` (default: generated)"},
-			&cli.StringFlag{Name: "namespace", Usage: "the customer's Nomad `NAMESPACE` (default: NOMAD_NAMESPACE, or the namespace of your token's customer)"},
+			&cli.StringFlag{Name: "namespace", Usage: "the customer's Nomad `NAMESPACE` (default: that of your token's customer, or NOMAD_NAMESPACE)"},
 			&cli.StringFlag{Name: "gpu-model", Usage: "regular expression `PATTERN` for the GPU model, such as 'A100|H100'; replaces --gpu"},
 			&cli.GenericFlag{Name: "env", Value: &frame.Verbatim{}, Usage: "environment variable, as `NAME=VALUE`; may be repeated"},
 			&cli.StringFlag{Name: "label", Usage: "`LABEL` that groups runs, for joule runs, wait, retry, logs, stop and bill --job"},
@@ -65,7 +65,7 @@ func runJob(in *frame.Invocation) error {
 	if in.JSON && in.Events == nil && !in.CLI.Bool("detach") {
 		return frame.Invalidf("", "--output json: needs --detach, because standard output otherwise carries the command's output")
 	}
-	o := frame.JobOptions{JobSpec: frame.JobSpec{Image: in.Arg(0), Command: in.Args[1:], Name: in.CLI.String("name"), Namespace: in.CLI.String("namespace"),
+	o := frame.JobOptions{JobSpec: frame.JobSpec{Image: in.Arg(0), Command: in.Args[1:], Name: in.CLI.String("name"), Namespace: in.Namespace(),
 		Env: map[string]string{}, MaxPrice: map[string]string{}}, Detach: in.CLI.Bool("detach")}
 	if err := readJobResources(in, &o); err != nil {
 		return err
@@ -183,21 +183,21 @@ func readJobResources(in *frame.Invocation, o *frame.JobOptions) error {
 	return readNumber(in, numberFlag{"log-buffer", 10, sizeMax, usualLogBufferMiB, &o.LogBufferMiB})
 }
 
-// findNamespace takes the job's namespace from --customer, or from a customer's token if nothing
-// else names one. serverAnswers is false if the settlement server has failed already.
+// findNamespace puts the job into its customer's namespace. A separate Nomad token may be for another namespace, and a
+// run needs no settlement server, so the namespace that the user has named is kept in those cases.
 func findNamespace(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) error {
-	named := in.CLI.IsSet("customer")
-	if named && o.Namespace != "" {
+	named, isExact := in.CLI.IsSet("customer"), in.CLI.String("namespace") != ""
+	if named && isExact {
 		return frame.Invalidf("", "--customer, --namespace: give at most one")
 	}
-	if !named && (o.Namespace != "" || os.Getenv("NOMAD_NAMESPACE") != "" || !serverAnswers) {
+	if !named && (isExact || o.Namespace != "" && in.UsesNomadVariables() || !serverAnswers) {
 		return nil
 	}
-	customer, err := customer(in)
+	customer, err := in.Customer()
 	if err != nil && named {
 		return err
 	}
-	o.Namespace = customer.GetNamespace()
+	o.Namespace = cmp.Or(customer.GetNamespace(), o.Namespace)
 	return nil
 }
 

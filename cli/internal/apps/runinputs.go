@@ -39,7 +39,7 @@ func readJobAccess(in *frame.Invocation, o *frame.JobOptions) error {
 	if !usesBuckets(o) && !slices.ContainsFunc([]string{"secret", "auth-secret", "model-secret"}, in.CLI.IsSet) {
 		return nil
 	}
-	payer, err := customer(in)
+	payer, err := in.Customer()
 	isPayer := err == nil && (o.Namespace == "" || payer.Namespace == o.Namespace)
 	switch {
 	case !isPayer && usesBuckets(o) && o.BucketSecret == "":

@@ -52,7 +52,7 @@ type runRecords struct {
 }
 
 func dialRuns(in *frame.Invocation) (*runRecords, error) {
-	c, err := ownerOfRuns(in)
+	c, err := in.Customer()
 	if err != nil {
 		return nil, err
 	}

@@ -57,7 +57,7 @@ func setSecret(in *frame.Invocation) error {
 	if err := secrets.CheckName(in.Arg(0)); err != nil {
 		return frame.Invalidf("the value comes from standard input", "NAME: %v", err)
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func bucketKeyWarning(name string) string {
 }
 
 func listSecrets(in *frame.Invocation) error {
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func removeSecret(in *frame.Invocation) error {
 	if err := in.Confirmed("deleting a secret"); err != nil {
 		return err
 	}
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,7 @@ var slotStates = map[joulev1.SlotState]string{
 
 func serviceStatus(in *frame.Invocation) error {
 	arg := in.Arg(0)
-	resp, err := frame.Call(in, frame.Client.ListServices, &joulev1.ListServicesRequest{Customer: in.CLI.String("customer")})
+	resp, err := frame.Call(in, frame.Client.ListServices, &joulev1.ListServicesRequest{Customer: in.CustomerFilter()})
 	if err != nil {
 		return err
 	}

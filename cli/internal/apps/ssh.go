@@ -142,7 +142,7 @@ func disconnected(why error) error {
 
 // listGateways returns none if the servers don't say, since Nomad's exec needs no gateway.
 func listGateways(in *frame.Invocation) []*joulev1.Gateway {
-	payer, err := customer(in)
+	payer, err := in.Customer()
 	if err != nil {
 		return nil
 	}

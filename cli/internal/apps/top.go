@@ -27,7 +27,7 @@ func jobMetrics(in *frame.Invocation, customer, job string) (*joulev1.JobMetrics
 }
 
 func top(in *frame.Invocation) error {
-	c, err := customer(in)
+	c, err := in.Customer()
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ type volumes struct {
 type volumeAPI = joulev1connect.VolumeServiceClient
 
 func dialVolumes(in *frame.Invocation) (*volumes, error) {
-	c, err := ownerOfRuns(in)
+	c, err := in.Customer()
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
@@ -167,26 +166,11 @@ func (vs *volumes) putInput(dir string, skip func(name string) bool, p *pinned, 
 	return volume.Mount{Name: name, Snapshot: s.Id, Path: "/" + bucket.In, Mode: volume.Input}, nil
 }
 
-// ownerOfRuns is customer. An operator may also give the namespace, if that has its customer's name.
-func ownerOfRuns(in *frame.Invocation) (*joulev1.CustomerSummary, error) {
-	c, err := customer(in)
-	namespace := cmp.Or(in.CLI.String("namespace"), os.Getenv("NOMAD_NAMESPACE"))
-	if frame.ExitCode(err) != frame.ExitInvalid || in.CLI.IsSet("customer") || namespace == "" {
-		return c, err
-	}
-	named, _ := frame.Call(in, frame.Client.ListCustomers, &joulev1.ListCustomersRequest{Customer: namespace}) // the first error stands
-	if found := named.GetCustomers(); len(found) == 1 && found[0].Namespace == namespace {
-		return found[0], nil
-	}
-	return nil, err
-}
-
 // dialVolumesOfRun makes sure that the volumes are those of the job's owner.
 func dialVolumesOfRun(in *frame.Invocation, o *frame.JobOptions) (*volumes, error) {
 	vs, err := dialVolumes(in)
-	namespace := cmp.Or(o.Namespace, os.Getenv("NOMAD_NAMESPACE"))
-	if err == nil && namespace != "" && namespace != vs.customer.Namespace {
-		return nil, frame.Invalidf("", "--customer: missing, and the volumes must be those of the owner of namespace %q", namespace)
+	if err == nil && o.Namespace != "" && o.Namespace != vs.customer.Namespace {
+		return nil, frame.Invalidf("", "--customer: missing, and the volumes must be those of the owner of namespace %q", o.Namespace)
 	}
 	return vs, err
 }

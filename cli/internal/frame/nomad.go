@@ -14,14 +14,20 @@ import (
 )
 
 // NomadConfig says where the command reaches Nomad's API. That is the settlement server, with the Joule token,
-// unless NOMAD_ADDR or NOMAD_TOKEN is set or the server doesn't serve it.
+// unless UsesNomadVariables or the server doesn't serve it.
 func (in *Invocation) NomadConfig() *api.Config {
-	if os.Getenv("NOMAD_ADDR") == "" && os.Getenv("NOMAD_TOKEN") == "" {
+	if !in.UsesNomadVariables() {
 		if cfg, err := in.FrontConfig(); err == nil {
 			return cfg
 		}
 	}
 	return api.DefaultConfig()
+}
+
+// UsesNomadVariables reports whether NOMAD_ADDR and NOMAD_TOKEN choose the Nomad. A named context overrides them as it
+// does Joule's variables, since `joule env` may have set them for another cluster.
+func (in *Invocation) UsesNomadVariables() bool {
+	return in.CLI.String("context") == "" && (os.Getenv("NOMAD_ADDR") != "" || os.Getenv("NOMAD_TOKEN") != "")
 }
 
 // FrontConfig returns how Nomad's clients reach the settlement server, once that has answered as Nomad does.
@@ -34,7 +40,7 @@ func (in *Invocation) FrontConfig() (*api.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := &api.Config{Address: in.serverURL(), SecretID: token, Namespace: os.Getenv("NOMAD_NAMESPACE"), TLSConfig: &api.TLSConfig{}}
+	cfg := &api.Config{Address: in.serverURL(), SecretID: token, TLSConfig: &api.TLSConfig{}}
 	if file := in.CLI.String("ca-file"); file != "" {
 		cfg.TLSConfig.CACert, err = filepath.Abs(file)
 		if err != nil {

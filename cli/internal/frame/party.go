@@ -1,6 +1,8 @@
 package frame
 
 import (
+	"cmp"
+	"os"
 	"slices"
 	"strings"
 
@@ -12,6 +14,53 @@ import (
 // CustomerFlag is --customer.
 func CustomerFlag() cli.Flag {
 	return &cli.StringFlag{Name: "customer", Usage: "the customer's `NAME`; only operators need to give it"}
+}
+
+// Customer returns the customer for whom a command acts, by the rule in docs/reference/cli.md: the one that
+// --customer names, the only one that the token can see, or the owner of Namespace.
+func (in *Invocation) Customer() (*joulev1.CustomerSummary, error) {
+	resp, err := Call(in, Client.ListCustomers, &joulev1.ListCustomersRequest{Customer: in.CLI.String("customer"), PageSize: 2})
+	if err != nil {
+		return nil, err
+	}
+	if len(resp.Customers) == 1 {
+		return resp.Customers[0], nil
+	}
+	namespace := in.Namespace()
+	if namespace == "" {
+		return nil, Invalidf(HintAccounts, "--customer: missing")
+	}
+	// The API can't search by namespace. Most namespaces have their customer's name, which saves reading the whole list.
+	named, _ := Call(in, Client.ListCustomers, &joulev1.ListCustomersRequest{Customer: namespace})
+	candidates := append(named.GetCustomers(), resp.Customers...)
+	for len(candidates) > 0 {
+		if i := slices.IndexFunc(candidates, func(c *joulev1.CustomerSummary) bool { return c.Namespace == namespace }); i >= 0 {
+			return candidates[i], nil
+		}
+		if !resp.More {
+			break
+		}
+		resp, err = Call(in, Client.ListCustomers, &joulev1.ListCustomersRequest{AfterId: candidates[len(candidates)-1].Id})
+		if err != nil {
+			return nil, err
+		}
+		candidates = resp.Customers
+	}
+	return nil, Invalidf(HintAccounts, "--customer: missing, and no customer has the namespace %q", Short(namespace))
+}
+
+// Namespace returns the Nomad namespace that the user has named, or "".
+func (in *Invocation) Namespace() string {
+	return cmp.Or(in.CLI.String("namespace"), os.Getenv("NOMAD_NAMESPACE"))
+}
+
+// CustomerFilter is Customer's name for requests in which "" has the server search all that the token can see.
+func (in *Invocation) CustomerFilter() string {
+	if name := in.CLI.String("customer"); name != "" || in.Namespace() == "" {
+		return name
+	}
+	c, _ := in.Customer() // a supplier's token has none, and the request itself reports other errors
+	return c.GetName()
 }
 
 // OwnParty returns the role ("customer" or "supplier") and the name of the party that the token
@@ -27,8 +76,8 @@ func (in *Invocation) OwnParty() (role, name string, err error) {
 	return me.Person.Role, me.Person.Subject, nil
 }
 
-// implyParty supplies a leaf's first argument from the token, if the leaf allows that and the
-// argument is left out.
+// implyParty supplies a leaf's first argument from the token or from Customer, if the leaf allows that
+// and the argument is left out.
 func (in *Invocation) implyParty() error {
 	if !in.Leaf.OwnParty {
 		return nil
@@ -43,7 +92,12 @@ func (in *Invocation) implyParty() error {
 	if err != nil {
 		return err
 	}
-	switch wanted := strings.ToLower(in.Leaf.Args[0]); {
+	wanted := strings.ToLower(in.Leaf.Args[0])
+	if wanted == "customer" && name == "" {
+		c, _ := in.Customer() // without one, the argument is reported as missing
+		role, name = wanted, c.GetName()
+	}
+	switch {
 	case name == "" || amountFirst && name == in.Args[0]:
 	case wanted == role:
 		in.Args = slices.Insert(in.Args, 0, name)

@@ -52,7 +52,8 @@ def login_of(options: Mapping[str, object]) -> Any:
 
 def describe_login(options: Mapping[str, object]) -> str:
     """Return a text that changes with the options and variables that choose the cluster and the customer."""
-    return repr([login_of(options), [item for item in os.environ.items() if item[0].startswith("JOULE_")]])
+    variables = [item for item in os.environ.items() if item[0].startswith(("JOULE_", "NOMAD_"))]
+    return repr([login_of(options), variables])
 
 
 def items_of(name: str, value: object) -> list[object]:

@@ -42,11 +42,12 @@ sessions += [Session([], {}), Session([], {})]
     assert Path("together").read_text().split() == ["met", "met"]
 
 
-def test_a_lookup_follows_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_program(monkeypatch, "echo $JOULE_TOKEN >>logins; cat", classes=[], yields=False)
+@pytest.mark.parametrize("variable", ["JOULE_TOKEN", "NOMAD_NAMESPACE"])
+def test_a_lookup_follows_the_login(monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+    use_program(monkeypatch, f"echo ${variable} >>logins; cat", classes=[], yields=False)
     functions = []
     for token in ("first", "first", "second"):
-        monkeypatch.setenv("JOULE_TOKEN", token)
+        monkeypatch.setenv(variable, token)
         functions.append(joule.lookup("predict"))
     for function in functions:
         function._tasks.close()
