@@ -104,6 +104,7 @@ func TestHabitsOfOtherProgramsGetOurSpelling(t *testing.T) {
 		"scale shop --replicas=3":          "--min",
 		"bill --customer acme":             "first argument",
 		"rollback shop --version 3":        "joule rollback --help",
+		"login --ssh-key /nowhere/file":    "URL: missing",
 		"login --token-file /nowhere/file": "URL: missing",
 	} {
 		stdout, stderr, code := s.exec(strings.Fields("joule " + line))

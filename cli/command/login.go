@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -56,8 +57,8 @@ func login(in *frame.Invocation) error {
 	}
 	name := in.CLI.String("context")
 	if in.Arg(0) == "" && !in.OnCommandLine("addr") {
-		if in.OnCommandLine("token-file") {
-			return frame.Invalidf(in.Synopsis(), "URL: missing, but --token-file needs it")
+		if slices.ContainsFunc([]string{"token-file", "ca-file", "ssh-key"}, in.OnCommandLine) {
+			return frame.Invalidf(in.Synopsis(), "URL: missing, but --token-file, --ca-file and --ssh-key need it")
 		}
 		if name != "" {
 			if err := in.Contexts().Use(name); err != nil {
