@@ -42,11 +42,7 @@ func withApp(in *frame.Invocation, name string, mustExist bool, do func(*app.Dep
 	if err := app.CheckName(name); err != nil {
 		return frame.Invalidf("", "the app's name: %v", err)
 	}
-	payer, err := in.Customer()
-	if err != nil {
-		return err
-	}
-	nomad, err := app.ConnectTo(in.NomadConfig(), payer.Namespace, in.Timeout)
+	payer, nomad, err := dialNomad(in)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
@@ -35,11 +34,7 @@ func estimate(in *frame.Invocation) error {
 			return frame.Invalidf("", "--var: must be NAME=VALUE (got %q)", frame.Short(v))
 		}
 	}
-	c, err := in.Customer()
-	if err != nil {
-		return err
-	}
-	nomad, err := app.ConnectTo(in.NomadConfig(), c.Namespace, in.Timeout)
+	_, nomad, err := dialNomad(in)
 	if err != nil {
 		return err
 	}

@@ -142,13 +142,19 @@ func (o watchedOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// withNomad runs do with the customer's name and its part of Nomad's API.
-func withNomad(in *frame.Invocation, do func(customer string, nomad *app.Client) error) error {
+// dialNomad returns the command's customer, and a client of its namespace.
+func dialNomad(in *frame.Invocation) (*joulev1.CustomerSummary, *app.Client, error) {
 	payer, err := in.Customer()
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
 	nomad, err := app.ConnectTo(in.NomadConfig(), payer.Namespace, in.Timeout)
+	return payer, nomad, err
+}
+
+// withNomad runs do with the customer's name and its part of Nomad's API.
+func withNomad(in *frame.Invocation, do func(customer string, nomad *app.Client) error) error {
+	payer, nomad, err := dialNomad(in)
 	if err != nil {
 		return err
 	}
