@@ -206,6 +206,7 @@ RACE_FLAGS := -race -vet=off -count=1 -short -skip '^Test(\w+_)?Real[A-Z]' -time
 
 .PHONY: race compile-race
 race: export GORACE := atexit_sleep_ms=0
+race: export JOULE_TEST_SLOW := 1
 race: $(TOOLS)/gotest compile-race ## run the tests of what has goroutines under the race detector (ONLY=DIRS, EXCEPT=DIRS)
 	@$(call test_packages,$(call chosen,$(RACE_PACKAGES)),$(RACE_FLAGS) $(ARGS),race)
 

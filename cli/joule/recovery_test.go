@@ -68,6 +68,7 @@ func rateFeed(t *testing.T) string {
 }
 
 func TestABackupAndTheRecoveryKeyRestoreAServer(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	lost := bareMachine(t)
 	objects := s3mem.New()

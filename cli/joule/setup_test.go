@@ -17,6 +17,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/devbucket"
 	"github.com/joulecloud/joule/driver/join/invitation"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/client"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
@@ -93,6 +94,7 @@ func (m *newMachine) awaitVoters(n int) {
 }
 
 func TestInitJoinRenew(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	var machines []*newMachine
 	for range 3 {

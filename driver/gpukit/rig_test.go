@@ -47,6 +47,9 @@ func compile(t *testing.T, out string, args ...string) {
 	if err != nil {
 		t.Skip("needs gcc to build the load program and a stub of CUDA")
 	}
+	for _, arg := range args {
+		_, _ = os.Stat(arg) // Go's cache of test results then depends on the sources
+	}
 	if text, err := exec.Command(gcc, append([]string{"-O1", "-Wall", "-Wextra", "-Werror", "-o", out}, args...)...).CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", out, err, text)
 	}

@@ -8,10 +8,13 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 // What a person starts, as an unpacked kit has it, from another folder.
 func TestRunScript(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	r := newRig(t, false)
 	build := exec.Command("go", "build", "-o", r.dir, "../joule-gpu-kit")

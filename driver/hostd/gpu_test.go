@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -343,6 +344,7 @@ func TestGPUInfo(t *testing.T) {
 
 // A GPU that is gone is said to be, and keeps a host from work that requires them.
 func TestGPUsRequired(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	stub := nvmlstub.Build(t, false)
 	stub.Set("driver 550.1", "gpu GPU-a H100", "mem GPU-a 80000 0")

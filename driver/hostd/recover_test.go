@@ -18,6 +18,7 @@ import (
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/spool"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/wire"
 	"github.com/joulecloud/joule/tools/testneeds"
@@ -400,6 +401,7 @@ func TestDamagedSpool(t *testing.T) {
 }
 
 func TestFullDisk(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	testneeds.Root(t)
 	r := newRig(t)

@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -275,6 +276,7 @@ func (w *world) office(rt *rapid.T, lease ledger.LeaseID, amount int64) {
 // how much of it had got to the disk: its server runs or was killed, or the
 // auditor was given the blocks alone.
 func TestRandomFlippedBits(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for _, marked := range []bool{true, false} {
 		t.Run(fmt.Sprint("marked ", marked), func(t *testing.T) {

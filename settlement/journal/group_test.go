@@ -13,6 +13,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/tools/longtest"
 )
@@ -104,6 +105,7 @@ func withRun(c *chain) *chain {
 // With groups, without them, and with damaged ones, every answer is that of a full
 // scan; and they are made again.
 func TestGroups(t *testing.T) {
+	testkit.Slow(t)
 	// It repeats one comparison in eight states, so each gets fewer random queries. The flag is
 	// global, which is why this test isn't parallel.
 	checks := flag.Lookup("rapid.checks").Value

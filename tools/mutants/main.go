@@ -130,7 +130,7 @@ func (m *mutant) try(ctx context.Context, root, dir string) (string, error) {
 		cmd := exec.CommandContext(ctx, "go", args...)
 		cmd.Dir = root
 		// By GOFLAGS, the fault is also in the programs that a test builds.
-		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlayPath, "SIM_TIME=40s", "SIM_SEED=1")
+		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlayPath, "SIM_TIME=40s", "SIM_SEED=1", "JOULE_TEST_SLOW=1")
 		b, err := cmd.CombinedOutput()
 		if err == nil {
 			continue

@@ -43,6 +43,7 @@ func TestPiecesAreCompressedUnlessAHostIsOld(t *testing.T) {
 }
 
 func TestOnlyTheChangedPartsOfALongListAreSent(t *testing.T) {
+	testkit.Slow(t)
 	w := inRealTime(t)
 	content := files{}
 	name := func(i int) string { return fmt.Sprintf("%d/%x", i/1000, sha256.Sum256(fmt.Append(nil, i))) }

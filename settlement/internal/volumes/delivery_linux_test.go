@@ -65,6 +65,7 @@ func TestR3_AFailingSaveIsInTheLogWithinAMinute(t *testing.T) {
 }
 
 func TestR3_AHostDeliversForAsLongAsItsTaskLives(t *testing.T) {
+	testkit.Slow(t)
 	for _, saveEvery := range []time.Duration{time.Second, time.Hour} {
 		duringEachOutage(t, initPatience-time.Minute, saveEvery, func(task *simTask) {
 			task.wantSuccess()
@@ -78,6 +79,7 @@ func TestR3_AHostDeliversForAsLongAsItsTaskLives(t *testing.T) {
 }
 
 func TestR3_AnOutageBesideARunningCommandIsNoWait(t *testing.T) {
+	testkit.Slow(t)
 	duringEachOutage(t, 15*time.Second, time.Second, func(task *simTask) {
 		task.wantSuccess()
 		if report := task.lastReport(); report.BucketWaitMs != 0 {
@@ -149,6 +151,7 @@ func TestR3_TheLogNamesSalvagedSnapshots(t *testing.T) {
 }
 
 func TestTasksAndServersOfRelease06StillSave(t *testing.T) {
+	testkit.Slow(t)
 	for _, isInit := range []bool{true, false} {
 		for _, hasOwnBucket := range []bool{false, true} {
 			simulate(t, 1, func(s *simulation) {
@@ -341,6 +344,7 @@ func TestR2_AFileThatAWarmHostDeletesStaysDeleted(t *testing.T) {
 }
 
 func TestV3_ATaskThatIsStoppedWhileItWaitsForRoomSavesItsLastFiles(t *testing.T) {
+	testkit.Slow(t)
 	simulate(t, 1, func(s *simulation) {
 		s.quota, s.config.VolumesEvery = 128<<10, time.Second
 		s.program = newProgram(s.random, 90, "checkpoint/step")

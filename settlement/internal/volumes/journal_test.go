@@ -300,6 +300,7 @@ func sweep(t *testing.T, runs, saves int) (bytesPerSave int64) {
 }
 
 func TestASweepsTrafficGrowsWithItsRuns(t *testing.T) {
+	testkit.Slow(t)
 	const saves = 4
 	runs := 100
 	if testing.Short() { // the mock reads all its keys for each listing

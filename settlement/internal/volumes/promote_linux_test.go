@@ -108,6 +108,7 @@ func (t *simTask) awaitArchives(count int) {
 }
 
 func TestR1_ACheckpointInTheCustomersBucketDecidesItsVolumes(t *testing.T) {
+	testkit.Slow(t)
 	for _, stepFile := range []string{"checkpoint/step", "out/step"} {
 		for archives := 1; archives <= 4; archives++ {
 			t.Run(fmt.Sprint(stepFile, " ", archives), func(t *testing.T) {

@@ -82,6 +82,7 @@ func TestV3_TheQuotaCountsAllThatCanStillArrive(t *testing.T) {
 }
 
 func TestV3_ARunsOwnGarbageNeverCostsItASave(t *testing.T) {
+	testkit.Slow(t)
 	for _, c := range []struct {
 		runs    int
 		quota   uint64
@@ -111,6 +112,7 @@ func TestV3_ARunsOwnGarbageNeverCostsItASave(t *testing.T) {
 }
 
 func TestV3_ARunsEarlierAttemptsNeverCostItASave(t *testing.T) {
+	testkit.Slow(t)
 	for name, quota := range map[string]uint64{"work": 5 * mib / 2, "small": 2 * mib, "run.1": 2 * mib} {
 		inVirtualTime(t, func(w *world) {
 			w.quota = quota

@@ -23,6 +23,7 @@ func (w *world) nextAttempt(name string) (*remote.Volume, *Task) {
 }
 
 func TestV3_RunsWhoseNewestFilesFitTheQuotaSaveAfterEveryMove(t *testing.T) {
+	testkit.Slow(t)
 	for story, c := range map[string]struct {
 		volumes         []string
 		isSent, hasEnds bool
@@ -92,6 +93,7 @@ func TestV3_SnapshotsThatACustomerPinsEndAtThreeTimesTheQuota(t *testing.T) {
 
 // A save breaks off if its command overwrites a large file, or if its task is killed.
 func TestV3_ASaveHasRoomAfterAnyHistory(t *testing.T) {
+	testkit.Slow(t)
 	const size = mib / 4
 	for seed := range uint64(12) {
 		inVirtualTime(t, func(w *world) {

@@ -31,14 +31,14 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-var simulatedRuns = flag.Uint64("runs", 30, "how many seeds TestSimulatedRuns tries")
+var simulatedRuns = flag.Uint64("runs", 0, "how many seeds TestSimulatedRuns tries, in place of the usual number")
 
 // TestSimulatedRuns checks rules R1 to R3. Random programs run on hosts that lose power, are cut off or drained, while
 // hostd, the servers and the bucket fail at random steps. A seed fixes the program and the hosts' faults. The other
 // faults also depend on the order of goroutines.
 func TestSimulatedRuns(t *testing.T) {
 	first := testseed.Get(t)
-	for seed := first; seed < first+*simulatedRuns && !t.Failed(); seed++ {
+	for seed := first; seed < first+seedCount(*simulatedRuns, 30) && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			simulate(t, seed, func(s *simulation) {
 				s.faultScale = pick(s.random, 0, 1, 2)

@@ -17,7 +17,19 @@ import (
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
-var storeSeeds = flag.Uint64("stores", 8, "how many seeds TestSimulatedStore runs")
+var storeSeeds = flag.Uint64("stores", 0, "how many seeds TestSimulatedStore runs, in place of the usual number")
+
+// seedCount returns the number that a flag asks for, or else the usual one. With -short, that is a tenth.
+func seedCount(asked, usual uint64) uint64 {
+	switch {
+	case asked > 0:
+		return asked
+	case testing.Short():
+		return max(1, usual/10)
+	default:
+		return usual
+	}
+}
 
 // storeSim has customers, tasks and cleaners use one volume at once. The bucket is slow, fails, and loses answers.
 // Until the upgrade from release 0.6, each step goes to a new server. Then leaders change, and former ones still get steps.
@@ -33,7 +45,7 @@ type storeSim struct {
 }
 
 func TestSimulatedStore(t *testing.T) {
-	for seed := range *storeSeeds {
+	for seed := range seedCount(*storeSeeds, 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inVirtualTime(t, func(w *world) {
 				testkit.NoError(w.t, w.probe(w.t.Context()))

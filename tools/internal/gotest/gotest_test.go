@@ -84,6 +84,7 @@ func runSample(t *testing.T, mode string) (string, error) {
 }
 
 func TestEveryFailureIsFinal(t *testing.T) {
+	testkit.Slow(t)
 	for mode, want := range map[string]string{
 		"fails once":            "too late",
 		"panics":                "panic: out of range",
