@@ -13,18 +13,19 @@ DWARF ?= false
 SHARED_TAGS := -tags=netgo,osusergo
 SHARED_FLAGS := -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=$(DWARF)
 export GOFLAGS := $(filter-out -trimpath $(SHARED_TAGS) -gcflags=all=-dwarf=%,$(shell $(GO) env GOFLAGS)) $(SHARED_FLAGS)
+MODULE := github.com/joulecloud/joule
 BIN ?= bin
 # The number is stated in the source, so that `go install` gives a program the same one.
 VERSION ?= $(shell sed -n 's/^var number = "\(.*\)"$$/\1/p' driver/release/release.go)
-LDFLAGS := -X github.com/joulecloud/joule/driver/release.number=$(VERSION)
+LDFLAGS := -X $(MODULE)/driver/release.number=$(VERSION)
 # NVIDIA's symbols are resolved when its library is loaded, never at the start.
 PROBE_LDFLAGS := -extldflags=-Wl,-z,lazy
 # NVIDIA's header says of many functions that they are deprecated.
 export CGO_CFLAGS := -O2 -g -Wno-deprecated-declarations
 TOOLS := build/bin
-# With these, the compiler spends less time on garbage, as long as it needs little memory.
-build compile-tests $(TOOLS)/nomad $(TOOLS)/runc: export GOGC ?= 400
-build compile-tests $(TOOLS)/nomad $(TOOLS)/runc: export GOMEMLIMIT ?= 1GiB
+# With these, the compiler and the tests spend less time on garbage, as long as they need little memory.
+build compile-tests test $(TOOLS)/nomad $(TOOLS)/runc: export GOGC ?= 400
+build compile-tests test $(TOOLS)/nomad $(TOOLS)/runc: export GOMEMLIMIT ?= 1GiB
 # Nomad (from 1.6 on) and runc from PATH where they are, else those that `make tools` builds.
 NOMAD := $(shell v=$$(nomad version 2>/dev/null | sed -n 's/^Nomad v//p' || true); \
 	if [ -n "$$v" ] && printf '1.6\n%s\n' "$$v" | sort -VC; then command -v nomad; else echo $(CURDIR)/$(TOOLS)/nomad; fi)
@@ -44,10 +45,15 @@ PACKAGES = $(filter-out %/e2e,$(call with_tests,$(SLOWEST) ./...))
 with_tests = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
-PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -count=1 -timeout 15m
+PACKAGE_FLAGS = -vet=off -p $(TEST_JOBS) -parallel 4 -timeout 15m
 # The seed of all random tests. Property tests, which use rapid, read it under another name.
 export JOULE_TEST_SEED ?= 1
 export RAPID_SEED := $(JOULE_TEST_SEED)
+# Go doesn't repeat a package's quick tests while its code and the files that they read stay the same.
+# It can't see that the seed has changed, because some tests read it before they start.
+QUICK_FLAGS = $(PACKAGE_FLAGS) -short $(if $(CI)$(filter-out 1,$(JOULE_TEST_SEED)),-count=1) $(ARGS)
+# Go can't see what these tests depend on, because other programs read it for them. They always run.
+UNCACHED := $(MODULE)/cli/e2e $(MODULE)/cli/archtest
 # gotest is `go test` with a line of progress every 30 s. It adds each test's outcome to RESULTS, if that is set.
 GOTEST = GO='$(GO)' $(CURDIR)/$(TOOLS)/gotest run -results '$(abspath $(RESULTS))' --
 # $(call compile_tests,PACKAGES,BUILD FLAGS) comes before a run, so that the compiler doesn't starve running tests.
@@ -218,7 +224,7 @@ demo: programs ## run the main job end to end (ARGS="-crowd 0.137s -datacenter 1
 dev: programs ## keep a whole cluster with four suppliers running until Ctrl-C
 	bin/joule dev -hosts 4 $(DEMO_PROGRAMS) $(ARGS)
 
-$(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go)
+$(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go tools/testneeds/*.go)
 	@$(GO) build -o $@ ./tools/internal/gotest
 	@touch $@
 
@@ -232,20 +238,24 @@ compile-tests: programs $(TOOLS)/gotest
 test: RESULTS := build/test.json
 test: compile-tests ## run the quick tests of every package, and the main job end to end
 	@rm -f $(RESULTS)
-	@echo "testing the packages: 4 to 5 minutes on two cores"
-	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short $(ARGS),plain)
-	@echo "testing a job, its bill, a failover and a receipt, on real clusters: 1 minute"
-	@$(GOTEST) ./cli/e2e -vet=off -short -count=1 $(ARGS)
-	@$(TOOLS)/gotest summary $(RESULTS)
+	@echo "testing the packages, and a job, its bill and a failover on real clusters: 3 minutes the first time, then under one"
+	@status=0; $(MAKE) --no-print-directory --keep-going --jobs=2 test-uncached test-cached RESULTS=$(RESULTS) || status=1; \
+		$(TOOLS)/gotest summary $(RESULTS) && exit $$status
+
+.PHONY: test-uncached test-cached
+test-uncached:
+	@$(GOTEST) $(UNCACHED) -vet=off -short -count=1 $(ARGS)
+test-cached:
+	@$(call test_packages,$(filter-out $(UNCACHED),$(PACKAGES)),$(QUICK_FLAGS),plain)
 
 .PHONY: test-full
 test-full: preflight-cluster ## install what is missing, and run every other test and check; needs root on Debian (docs/internals/development.md)
-	@RELEASED=$(RELEASED) tools/test-full.sh $(SEED)
+	@tools/test-full.sh $(SEED)
 
 .PHONY: test-short
 test-short: preflight $(TOOLS)/gotest ## run the quick tests of every package, which need no Nomad
 	@$(call compile_tests,$(PACKAGES))
-	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short $(ARGS),plain)
+	@$(call test_packages,$(PACKAGES),$(PACKAGE_FLAGS) -short -count=1 $(ARGS),plain)
 
 .PHONY: terraform-provider
 terraform-provider: ## build the Terraform provider: bin/terraform-provider-joule

@@ -9,8 +9,9 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 
 # More tests
 
-# $(call chosen,PACKAGES) keeps the directories that ONLY lists, or drops those that EXCEPT lists.
-chosen = $(if $(ONLY),$(filter $(addprefix %/,$(ONLY)),$(1)),$(filter-out $(addprefix %/,$(EXCEPT)),$(1)))
+# $(call chosen,PACKAGES) keeps the packages at or below the directories that ONLY lists, except for those that EXCEPT lists.
+chosen = $(filter-out $(call trees,$(EXCEPT)),$(if $(ONLY),$(filter $(call trees,$(ONLY)),$(1)),$(1)))
+trees = $(foreach dir,$(1),$(MODULE)/$(dir) $(MODULE)/$(dir)/%)
 
 # $(call files_with,PATTERN) lists the Go files that match a pattern, which may span lines.
 files_with = $(shell grep -rlPz --include='*.go' --exclude-dir=testdata --exclude-dir=e2e '$(1)' cli driver internal jobs keepalive raftstore settlement tools)
@@ -20,14 +21,14 @@ tests_of = $(shell grep -ohP '^func \KTest\w+' $(filter %_test.go,$(1)) $(wildca
 PRIVILEGE_FILES = $(call files_with,Gete?uid|tools/testneeds")
 # This matches a test that -short makes smaller, without skipping it.
 shrinks := testing\.Short\(\)(?! \{\s+t\.Skip)
-# With TESTED=FILE, the results of `make test`, a test that passed there runs again only if it is random or one of these.
-REPEATED_TESTS = $(call tests_of,$(PRIVILEGE_FILES) $(call files_with,$(shrinks)))
+# With TESTED=FILE, the results of root's `make test`, a test that passed there runs again only if it is random or one of these.
+REPEATED_TESTS = $(call tests_of,$(call files_with,$(shrinks)))
 
 .PHONY: test-packages
 test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks build/seaweedfs/bin/weed ## run every package's tests, the slow ones too (ONLY=DIRS, EXCEPT=DIRS)
 	@$(call compile_tests,$(call chosen,$(PACKAGES)))
 	@$(if $(TESTED),remaining=$$($(TOOLS)/gotest remaining $(TESTED) $(REPEATED_TESTS));) \
-		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) $(if $(TESTED),-run "$$remaining") $(ARGS),plain)
+		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) -count=1 $(if $(TESTED),-run "$$remaining") $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
 RELEASED := ba43debf
@@ -38,7 +39,7 @@ $(RELEASED_PLUGIN):
 
 .PHONY: test-e2e
 test-e2e: build tools $(TOOLS)/gotest build/axe.min.js $(RELEASED_PLUGIN) ## run the end-to-end tests, with small runs of the demos and benchmarks that need a cluster (SKIP='TestA|TestB', PEERS=false); needs root
-	@$(GOTEST) ./cli/e2e -vet=off -timeout 50m -count=1 -skip '^($(SKIP))$$' $(ARGS) -args -check-machine -peers=$(or $(PEERS),true) -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
+	@$(GOTEST) ./cli/e2e -vet=off -timeout 50m -count=1 -skip '^($(SKIP))$$' $(ARGS) -args -peers=$(or $(PEERS),true) -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
 
 .PHONY: test-long
 test-long: build tools ## run the packages that use tools/longtest, with their long tests and sizes (OUTAGE=3m)
@@ -50,7 +51,7 @@ PRIVILEGE_PACKAGES = $(filter $(addprefix %/,$(patsubst %/,%,$(dir $(PRIVILEGE_F
 .PHONY: test-privileges
 test-privileges: $(TOOLS)/gotest
 	@tests=$$(echo $(call tests_of,$(PRIVILEGE_FILES)) | tr ' ' '|'); \
-		$(call test_packages,$(PRIVILEGE_PACKAGES),$(PACKAGE_FLAGS) -short -run "^($$tests)$$",plain)
+		$(call test_packages,$(PRIVILEGE_PACKAGES),$(PACKAGE_FLAGS) -count=1 -short -run "^($$tests)$$",plain)
 
 .PHONY: test-unprivileged
 test-unprivileged: build tools ## run the demo and the short tests that depend on privileges, as an ordinary user, and as root with a container's restrictions (WHO=user or WHO=container); needs root
@@ -282,10 +283,10 @@ demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent and i
 	bin/joule demo $(DEMO_PROGRAMS) -failovers $(or $(FAILOVERS),50)
 
 .PHONY: demo-wan
-demo-wan: build $(CLUSTER_TOOLS) ## run pools over lines with 150 ms round trip and 1 % loss, then cut hosts off: build/demo/wan.json (TIME=30m, ARGS="-servers-apart 300ms")
+demo-wan: build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run pools over lines with 150 ms round trip and 1 % loss, then cut hosts off: build/demo/wan.json (TIME=30m, ARGS="-servers-apart 300ms")
 	@$(call need,ip,iproute2)
 	CGO_ENABLED=0 $(GO) build -o bin/ ./tools/wandemo
-	bin/wandemo -joule bin/joule $(DEMO_PROGRAMS) -time $(or $(TIME),30m) $(ARGS)
+	$(TOOLS)/gotest isolate bin/wandemo -joule bin/joule $(DEMO_PROGRAMS) -time $(or $(TIME),30m) $(ARGS)
 
 .PHONY: demo-world
 demo-world: build $(CLUSTER_TOOLS) ## run a database and an app on three continents, under jitter, and cut a gateway's power: build/demo-world.json (TIME=10m)

@@ -2,9 +2,9 @@
 # test-full.sh [SEED] is `make test-full`: every check and test beyond `make test`. It goes on after a failure,
 # and lists all failures at the end. A skipped test is a failure, unless tools/allowed-skips.txt names it.
 #
-#   TESTED=FILE  names the results of `make test`. A test that passed there runs again only if it has a reason.
-#   TURNS=1      lets the suites of tools/suites.sh take turns by commit, and leaves out comparisons with peers.
-#   PART=NAME    runs only the function part_NAME, and leaves the check of skipped tests to the caller.
+#   TESTED=FILE     names the results of root's `make test`. A test that passed there runs again only if it has a reason.
+#   BUDGET=SECONDS  runs only as many suites of tools/suites.sh as fit in that time, and no comparisons with peers.
+#   PART=NAME       runs only the function part_NAME, and leaves the check of skipped tests to the caller.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
@@ -32,39 +32,63 @@ allowed_skips=build/test-full.allowed
 cp tools/allowed-skips.txt $allowed_skips
 status=0
 
-# suite NAME TURN PATHS... adds NAME to $suites, unless it is left to another commit. A suite runs in its
-# TURN (0 to 3), and whenever its PATHS differ from the last release.
-export suites=
+# What is in no suite takes this many seconds on two 2 GHz cores: the static checks and the promises' stories.
+always=600
+records=${TOOL_CACHE:-build}/passed-suites
+
+# These read tools/suites.sh.
+names=()
+declare -A seconds inputs stories tests
 suite() {
-	suite_name=$1
-	local turn=$2
-	shift 2
-	local package_tests=(':!'{driver,raftstore,settlement/{gateway,internal,tunnel,witness}}'/*_test.go') # no suite compiles them
-	if [ -z "${TURNS:-}" ] || [ $((JOULE_TEST_SEED % 4)) = "$turn" ] || ! git diff --quiet "$RELEASED" -- "$@" "${package_tests[@]}"; then
-		suites+=" $suite_name"
-	else
-		echo "left to another commit: the $suite_name suite" >>$report
-	fi
+	name=$1
+	names+=("$name")
+	seconds[$name]=$2
+	inputs[$name]=${*:3}
 }
-has_turn() { [[ "$suites " = *" $1 "* ]]; }
-
-# its_package DIRECTORY and its_stories TESTS... name the tests of the last suite. Stories are tests of cli/e2e.
-its_package() {
-	has_turn "$suite_name" || echo "$1 * this commit isn't the turn of the $suite_name suite" >>$allowed_skips
+its_stories() {
+	stories[$name]=$*
+	inputs[$name]+=" $(IFS='|' && grep -lE "^func ($*)\(" cli/e2e/*_test.go)"
 }
-stories_left_out=()
-its_stories() { has_turn "$suite_name" || stories_left_out+=("$@"); }
-
+its_tests() { tests[$name]="$1 $2"; }
 . tools/suites.sh
-echo "suites that run:$suites"
 
-export PEERS=true
-if [ -n "${TURNS:-}" ]; then
-	PEERS=false
-	stories_left_out+=(TestBenchBucket) # it is a comparison with rclone
+# list_suites prints the input of tools/turns.sh. The digests leave out Markdown.
+list_suites() {
+	for name in "${names[@]}"; do
+		# shellcheck disable=SC2086 # it is a list
+		digest=$(git ls-files -z --cached --others --exclude-standard -- ${inputs[$name]} ':!*.md' | xargs -0 sha256sum 2>/dev/null | sha256sum)
+		echo "$name ${seconds[$name]} ${digest:0:16}"
+	done
+}
+
+chosen=build/test-full.suites
+if [ -n "${BUDGET:-}" ]; then
+	list_suites | tools/turns.sh choose "$records" $((BUDGET - always)) >$chosen || exit 1
+	export PEERS=false
+else
+	list_suites >$chosen
 fi
+suites=$(cut -d' ' -f1 $chosen | xargs)
+export suites
+has_turn() { [[ " $suites " = *" $1 "* ]]; }
+
+suites_left_out=() stories_left_out=()
+if [ "${PEERS:-}" = false ]; then stories_left_out+=(TestBenchBucket); fi # it is a comparison with rclone
+for name in "${names[@]}"; do
+	if has_turn "$name"; then continue; fi
+	suites_left_out+=("$name")
+	if [ -n "${stories[$name]:-}" ]; then stories_left_out+=("${stories[$name]// /|}"); fi
+	if [ -n "${tests[$name]:-}" ]; then echo "${tests[$name]} it isn't the turn of the $name suite" >>$allowed_skips; fi
+done
 SKIP=$(IFS='|' && echo "${stories_left_out[*]}")
 export SKIP
+
+print_turns() {
+	echo "suites that run: ${suites:-none}"
+	echo "suites left out: ${suites_left_out[*]:-none}"
+	if [ "${PEERS:-}" = false ]; then echo "also left out: the comparisons with plain Nomad, HAProxy and rclone"; fi
+}
+print_turns
 
 # step TIME ARGUMENTS... runs make, and says beforehand how long that takes once everything is compiled.
 step() {
@@ -100,16 +124,14 @@ end_beside() {
 	cat $beside_log
 }
 
-# The slowest packages whose tests don't depend on real time.
-export computing='settlement/ledger settlement/journal settlement/audit settlement/wire settlement/leader/failover settlement/internal/examiner'
-# The volumes' short tests start no real store, and compute for five minutes under the race detector.
+# The volumes' short tests start no real store, and only compute.
 export racing_in_background="$computing settlement/internal/volumes"
 
 part_checks() { step '4 minutes' -k fmt-check vet lint check-python check-terraform check-platforms apidiff; }
 
 part_computing() {
-	step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'
-	step '7 minutes' race ONLY="$racing_in_background" ARGS='-timeout 1h' RESULTS="$repeats"
+	if has_turn computing-packages; then step '3 minutes' test-packages ONLY="$computing" ARGS='-timeout 1h'; fi
+	if has_turn computing-race; then step '5 minutes' race ONLY="$racing_in_background" ARGS='-timeout 1h' RESULTS="$repeats"; fi
 	if has_turn ledger-simulations; then
 		step '30 s' soak DAYS=3
 		step '10 s' soak DAYS=70 LEASES=50
@@ -122,8 +144,16 @@ part_computing() {
 	fi
 }
 
-part_packages() { step '5 minutes' test-packages EXCEPT="$computing"; }
-part_e2e() { step '30 minutes' test-e2e; }
+part_packages() {
+	local dirs=()
+	if has_turn driver-packages; then dirs+=(driver); fi
+	if has_turn server-packages; then dirs+=("$server_packages"); fi
+	if has_turn other-packages; then dirs+=("$other_packages"); fi
+	if [ ${#dirs[@]} -gt 0 ]; then step 'up to 7 minutes' test-packages ONLY="${dirs[*]}" EXCEPT="$computing"; fi
+	if has_turn driver-packages; then step '10 s' bench-starts STARTS=1000; fi # too few for a figure
+}
+
+part_e2e() { step 'up to 30 minutes' test-e2e; }
 
 distant_hosts() {
 	if has_turn pool-simulations; then
@@ -138,20 +168,25 @@ part_suites() {
 	if has_turn terraform; then step '2 minutes' test-terraform; fi
 	if has_turn interop; then step '30 s' test-interop; fi
 	end_beside
-	step '10 s' bench-starts STARTS=1000 # too few for a figure
 }
 
-part_race() { step '4 minutes' race EXCEPT="$racing_in_background" RESULTS="$repeats"; }
+part_race() {
+	if has_turn driver-race; then step '2 minutes' race ONLY=driver RESULTS="$repeats"; fi
+	if has_turn server-race; then step '3 minutes' race EXCEPT="driver $racing_in_background" RESULTS="$repeats"; fi
+}
+
 part_hostile() { step '5 minutes' test-hostile; }
-part_guest() { step '5 minutes' test-guest; }
-part_container() { step '3 minutes' test-unprivileged WHO=container RESULTS="$repeats"; } # .ci/run has the ordinary user
+part_guest() { if has_turn guest; then step '5 minutes' test-guest; fi; }
+part_container() { # .ci/run has the ordinary user
+	if has_turn container; then step '3 minutes' test-unprivileged WHO=container RESULTS="$repeats"; fi
+}
 
 # These steps only compute, or run in virtual time. So they can use the CPU time that the others leave idle.
 steps_in_background() {
 	local status=0
 	# Linux divides CPU time between sessions first, and then between their processes.
 	echo 19 2>/dev/null >/proc/self/autogroup
-	step '2 minutes' compile-race
+	if [[ $suites = *-race* ]]; then step '2 minutes' compile-race; fi
 	part_checks
 	part_computing
 	if has_turn terraform; then step '30 s' terraform-provider; fi
@@ -185,7 +220,7 @@ if [ -n "${PART:-}" ] && ! declare -F "part_$PART" >/dev/null; then
 	echo "PART=$PART: want one of" $(compgen -A function part_ | cut -d_ -f2) >&2
 	exit 2
 fi
-if has_turn llama; then tools/install-test-needs.sh; else tools/install-test-needs.sh --without-llama; fi || exit 1
+if has_turn models; then tools/install-test-needs.sh; else tools/install-test-needs.sh --without-llama; fi || exit 1
 
 # These come first: the other steps read what they write, and two steps must not build the same file at once.
 if [ "${PART:-checks}" = checks ]; then step '30 s' check-generate; fi
@@ -199,13 +234,12 @@ else
 	all_parts
 fi
 
-# No test removes the parent of the tasks' cgroups, because another test may be using it.
-rmdir /sys/fs/cgroup/{,*/}joule 2>/dev/null
-
 echo
 build/bin/gotest costs ${TESTED:+"$TESTED"} "$RESULTS" "$repeats" || status=1
 printf '\n%s\n\nto repeat with the same seeds: make test-full SEED=%s\n' "$(cat $report)" "$JOULE_TEST_SEED"
+print_turns
 if [ -z "${PART:-}" ]; then
 	build/bin/gotest noskips "$RESULTS" $allowed_skips || status=1
+	if [ $status = 0 ]; then tools/turns.sh passed "$records" <$chosen; fi
 fi
 exit $status

@@ -1,4 +1,4 @@
-# The steps of .ci/run, as parallel jobs. tools/test-full.sh defines the parts.
+# The README's commands and every suite of `make test-full`, as parallel jobs. tools/test-full.sh defines the parts.
 name: CI
 
 on:
@@ -51,7 +51,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: make test-full TURNS=1 PART=${{ matrix.part }}
+      - run: make test-full PEERS=false PART=${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: ${{ !cancelled() }}
         with:

@@ -5,6 +5,7 @@
 //	gotest costs FILES...                   list the most expensive tests, with their waiting, running and CPU time
 //	gotest noskips FILE ALLOWED             fail if a test was skipped that ALLOWED doesn't list
 //	gotest remaining FILE TESTS...          print a -run pattern for the tests that have a reason to run again
+//	gotest isolate PROGRAM ARGS...          run a program in the sandbox that root's tests have
 package main
 
 import (
@@ -13,6 +14,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"syscall"
+
+	"github.com/joulecloud/joule/tools/testneeds"
 )
 
 func main() {
@@ -40,6 +44,9 @@ func dispatch(args []string, out io.Writer) error {
 		return checkSkips(args[1], args[2], out)
 	case len(args) >= 2 && args[0] == "remaining":
 		return printRemaining(args[1], args[2:], out)
+	case len(args) >= 2 && args[0] == "isolate":
+		testneeds.Isolate()
+		return syscall.Exec(args[1], args[1:], os.Environ())
 	}
-	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | costs FILES | noskips FILE ALLOWED | remaining FILE TESTS")
+	return errors.New("usage: gotest run [-results FILE] -- ARGS... | summary FILE | costs FILES | noskips FILE ALLOWED | remaining FILE TESTS | isolate PROGRAM ARGS")
 }
