@@ -136,6 +136,8 @@ client {
   # Ended tasks keep their output, however full other programs have made the disk.
   gc_disk_usage_threshold  = 100
   gc_inode_usage_threshold = 100
+  # Nomad 1.6 removes the cgroups below its parent that it doesn't know, and a task whose cgroup is gone doesn't start.
+  cgroup_parent = %q
 %s}
 plugin "nomad-driver-joule" {
   config {
@@ -143,7 +145,8 @@ plugin "nomad-driver-joule" {
     hostd_binary = %q
   }
 }
-%s`, h.Name, filepath.Join(h.dir, "nomad"), c.cfg.PluginDir, httpPort, rpcPort, cmp.Or(h.nomadLink, c.nomadRPC), h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
+%s`, h.Name, filepath.Join(h.dir, "nomad"), c.cfg.PluginDir, httpPort, rpcPort, cmp.Or(h.nomadLink, c.nomadRPC),
+		c.cgroupParent()+"/"+h.Name, h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
 	if err != nil {
 		return err
 	}

@@ -4,13 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/driver/cgroup"
 )
 
 // stopTimeout bounds the whole of Stop.
@@ -131,40 +135,36 @@ func poll(ctx context.Context, what string, check func() error) error {
 	}
 }
 
-// cgroupParents are the directories in which Nomad keeps its cgroups, in whatever hierarchies this
-// machine has. The parent of the tasks' cgroups isn't among them: another process may be using it.
-func cgroupParents() []string {
-	var all []string
-	for _, name := range []string{"nomad", "nomad.slice"} {
-		for _, pattern := range []string{"/sys/fs/cgroup/" + name, "/sys/fs/cgroup/*/" + name} {
-			found, _ := filepath.Glob(pattern)
-			all = append(all, found...)
-		}
-	}
-	return all
+// cgroupParent is the cgroup below which the cluster's Nomad clients keep theirs.
+func (c *Cluster) cgroupParent() string {
+	return fmt.Sprintf("/nomad/joule-%08x", crc32.ChecksumIEEE([]byte(c.cfg.Dir)))
 }
 
-// removeCgroups removes the parents, as far as they are empty. They stay while another agent
-// runs on this machine: it needs its empty cgroups.
+// removeCgroups removes Nomad's cgroups, as far as they are empty. Those that all agents share stay while another
+// one runs on this machine. So does the parent of the tasks' cgroups, because another process may be using it.
 func (c *Cluster) removeCgroups() error {
-	if c.cfg.Reduced != "" || otherAgents() {
+	if c.cfg.Reduced != "" {
 		return nil
 	}
-	for _, p := range cgroupParents() {
-		var dirs []string
-		err := filepath.WalkDir(p, func(path string, d os.DirEntry, err error) error {
-			if err == nil && d.IsDir() {
-				dirs = append(dirs, path)
-			}
-			return nil
-		})
-		if err != nil {
-			return err
+	parents := []string{c.cgroupParent()}
+	if !otherAgents() {
+		parents = []string{"/nomad", "/nomad.slice"}
+	}
+	var dirs []string
+	for _, parent := range parents {
+		inV1, _ := filepath.Glob(cgroup.DefaultRoot + "/*" + parent)
+		for _, top := range append(inV1, cgroup.DefaultRoot+parent) {
+			_ = filepath.WalkDir(top, func(path string, d os.DirEntry, err error) error { // it may not exist
+				if err == nil && d.IsDir() {
+					dirs = append(dirs, path)
+				}
+				return nil
+			})
 		}
-		for i := len(dirs) - 1; i >= 0; i-- {
-			if err := os.Remove(dirs[i]); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
-				return err
-			}
+	}
+	for _, dir := range slices.Backward(dirs) {
+		if err := os.Remove(dir); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
+			return err
 		}
 	}
 	return nil

@@ -167,6 +167,18 @@ func TestKillSignalAndTimeout(t *testing.T) {
 // A job without logs, on a core of its own, on a host that is cheap enough.
 func TestCoresPriceAndNoLogs(t *testing.T) {
 	f := plainCluster.take(t)
+	// Clients with one parent cgroup remove each other's cgroups for reserved cores, which only sometimes stops a task.
+	parents := map[string]bool{}
+	nodes, _, err := f.cluster.NomadAPI.Nodes().List(nil)
+	succeed(t, err)
+	for _, listed := range nodes {
+		node, _, err := f.cluster.NomadAPI.Nodes().Info(listed.ID, nil)
+		succeed(t, err)
+		parents[node.CgroupParent] = true
+	}
+	if len(parents) != len(nodes) && !f.nomadFrom(t, 7) { // later versions have no such setting
+		t.Errorf("%d clients have the parent cgroups %v", len(nodes), parents)
+	}
 	job, alloc := f.submit(t, task{kind: "service", command: "/bin/sh", args: []string{"-c", "grep Cpus_allowed_list /proc/self/status > /alloc/cores; exec sleep 60"},
 		mutate: func(j *api.Job) {
 			j.Constraints = append(j.Constraints, api.NewConstraint("${attr.driver.joule.price.base}", "<=", "0.50"))
