@@ -145,7 +145,7 @@ func (a *arranger) flag(given string, words []string) []string {
 	if name == "h" {
 		typed = "-h"
 	}
-	// Before anything but a command, -h is another program's flag, such as Docker's -h HOST.
+	// -h asks for help only as the last word or before a command. Elsewhere it is another program's flag, as in Docker's -h HOST.
 	if name == "help" || name == "h" && !joined && (len(words) == 0 || len(a.commands) > 0) {
 		a.help = true
 		return words

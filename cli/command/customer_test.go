@@ -208,3 +208,33 @@ func TestARunWithItsOwnNomadTokenKeepsItsNamespace(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestANamespaceCountsOnlyOnItsOwnCluster(t *testing.T) {
+	lines := customerLines(t)
+	r := serveCustomers(t, threeCustomers)
+	dir := t.TempDir()
+	login := testkit.Must(contexts.Store(dir).New("prod"))
+	login.Addr = r.url
+	testkit.NoError(t, login.Save("", ""))
+	t.Setenv("NOMAD_NAMESPACE", "acme")
+	for nomad, counts := range map[string]bool{"": true, r.url: true, serveCustomers(t, threeCustomers).url: false} {
+		t.Setenv("NOMAD_ADDR", nomad)
+		for _, words := range lines {
+			got := r.joule(t, dir, append([]string{"--context", "prod"}, words...))
+			if strings.Contains(got, "acme") != counts {
+				t.Errorf("NOMAD_ADDR=%s joule %s: got %q", nomad, strings.Join(words, " "), got)
+			}
+		}
+	}
+}
+
+func TestAnOperatorsNumberIsACustomersNameAndNoAmount(t *testing.T) {
+	newScript(t) // for a clean environment
+	r := serveCustomers(t, threeCustomers)
+	t.Setenv("JOULE_ADDR", r.url)
+	t.Setenv("NOMAD_NAMESPACE", "acme")
+	got := r.joule(t, "", []string{"pay", "1042"})
+	if strings.Contains(got, "acme") || !strings.Contains(got, "1042") {
+		t.Errorf("got %q, want a request for the customer 1042", got)
+	}
+}

@@ -49,8 +49,14 @@ func (in *Invocation) Customer() (*joulev1.CustomerSummary, error) {
 	return nil, Invalidf(HintAccounts, "--customer: missing, and no customer has the namespace %q", Short(namespace))
 }
 
-// Namespace returns the Nomad namespace that the user has named, or "".
+// Namespace returns the Nomad namespace that the user has named, or "". If `joule env` has set Nomad's variables
+// for another cluster than the named context's, their namespace may be another customer's here, and doesn't count.
 func (in *Invocation) Namespace() string {
+	nomad := os.Getenv("NOMAD_ADDR")
+	_ = in.applyContext() // the command's first call reports a context that can't be loaded
+	if in.CLI.String("context") != "" && nomad != "" && nomad != in.CLI.String("addr") {
+		return in.CLI.String("namespace")
+	}
 	return cmp.Or(in.CLI.String("namespace"), os.Getenv("NOMAD_NAMESPACE"))
 }
 
@@ -93,7 +99,8 @@ func (in *Invocation) implyParty() error {
 		return err
 	}
 	wanted := strings.ToLower(in.Leaf.Args[0])
-	if wanted == "customer" && name == "" {
+	// A name may be all digits, so a number is an amount only with a customer's own token.
+	if wanted == "customer" && name == "" && !amountFirst {
 		c, _ := in.Customer() // without one, the argument is reported as missing
 		role, name = wanted, c.GetName()
 	}
