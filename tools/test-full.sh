@@ -56,14 +56,15 @@ its_tests() { tests[$name]="$1 $2"; }
 list_suites() {
 	for name in "${names[@]}"; do
 		# shellcheck disable=SC2086 # it is a list
-		digest=$(git ls-files -z --cached --others --exclude-standard -- ${inputs[$name]} ':!*.md' | xargs -0 sha256sum 2>/dev/null | sha256sum)
+		digest=$(git ls-files -z --cached --others --exclude-standard -- ${inputs[$name]} go.mod go.sum ':!*.md' | xargs -0 sha256sum 2>/dev/null | sha256sum)
 		echo "$name ${seconds[$name]} ${digest:0:16}"
 	done
 }
 
 chosen=build/test-full.suites
 if [ -n "${BUDGET:-}" ]; then
-	list_suites | tools/turns.sh choose "$records" $((BUDGET - always)) >$chosen || exit 1
+	# The commit decides ties, or a machine that keeps no records would always run the same suites.
+	list_suites | shuf --random-source=<(yes "$JOULE_TEST_SEED") | tools/turns.sh choose "$records" $((BUDGET - always)) >$chosen || exit 1
 	export PEERS=false
 else
 	list_suites >$chosen
