@@ -238,3 +238,38 @@ func TestAnOperatorsNumberIsACustomersNameAndNoAmount(t *testing.T) {
 		t.Errorf("got %q, want a request for the customer 1042", got)
 	}
 }
+
+// After `joule env`, the user may switch to another login, or name another server.
+func TestNoJobGoesToAnEarlierLogin(t *testing.T) {
+	lines := customerLines(t)
+	earlier, later := serveCustomers(t, threeCustomers[:1]), serveCustomers(t, threeCustomers[2:])
+	dir := t.TempDir()
+	store := contexts.Store(dir)
+	for name, saved := range map[string][2]string{"earlier": {earlier.url, "joule-one"}, "colleague": {earlier.url, "joule-two"}, "later": {later.url, "joule-three"}} {
+		login := testkit.Must(store.New(name))
+		login.Addr = saved[0]
+		testkit.NoError(t, login.Save("", saved[1]))
+	}
+	t.Setenv("JOULE_ADDR", "")
+	testkit.NoError(t, os.Unsetenv("JOULE_ADDR"))
+	t.Setenv("NOMAD_ADDR", earlier.url)
+	t.Setenv("NOMAD_TOKEN", "joule-one")
+	t.Setenv("NOMAD_NAMESPACE", "acme")
+	for _, c := range []struct {
+		current, flags string
+		isSubmitted    bool
+	}{{"earlier", "", true}, {"colleague", "", false}, {"later", "", false}, {"earlier", "--addr " + later.url, false}} {
+		testkit.NoError(t, store.Use(c.current))
+		got := earlier.joule(t, dir, strings.Fields(c.flags+" run shop"))
+		if strings.Contains(got, "namespace=acme") != c.isSubmitted {
+			t.Errorf("%+v: got %q", c, got)
+		}
+	}
+	testkit.NoError(t, store.Use("later"))
+	for _, words := range lines {
+		later.joule(t, dir, words)
+		if strayed := earlier.takeHeard(); strayed != "" {
+			t.Errorf("joule %s: the earlier login's server got %q", strings.Join(words, " "), strayed)
+		}
+	}
+}

@@ -148,7 +148,11 @@ func dialNomad(in *frame.Invocation) (*joulev1.CustomerSummary, *app.Client, err
 	if err != nil {
 		return nil, nil, err
 	}
-	nomad, err := app.ConnectTo(in.NomadConfig(), payer.Namespace, in.Timeout)
+	cfg, err := in.NomadConfig()
+	if err != nil {
+		return nil, nil, err
+	}
+	nomad, err := app.ConnectTo(cfg, payer.Namespace, in.Timeout)
 	return payer, nomad, err
 }
 

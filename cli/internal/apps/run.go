@@ -106,6 +106,11 @@ func runJob(in *frame.Invocation) error {
 	if err := fitRun(in, &o); err != nil {
 		return err
 	}
+	if in.UsesNomadVariables() { // they may be refused, which must come before any file is sent
+		if _, err := in.NomadConfig(); err != nil {
+			return err
+		}
+	}
 	err = quoteRun(in, &o)
 	if err != nil && !o.Location.Anywhere() { // only the quote shows that the servers keep the run there
 		return err
@@ -139,7 +144,11 @@ func runJob(in *frame.Invocation) error {
 	if in.CLI.IsSet(functionFlag) {
 		prepareCall(in, &o)
 	}
-	o.Nomad, o.Events = in.NomadConfig(), in.Events
+	o.Events = in.Events
+	o.Nomad, err = in.NomadConfig()
+	if err != nil {
+		return err
+	}
 	name, exit, err := in.Deps.RunJob(in.CLI.Context, o)
 	if !o.Detach {
 		if fetchErr := afterRun(exit == 0 && err == nil); fetchErr != nil {

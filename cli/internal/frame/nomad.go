@@ -10,18 +10,39 @@ import (
 
 	"errors"
 
+	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // NomadConfig says where the command reaches Nomad's API. That is the settlement server, with the Joule token,
 // unless UsesNomadVariables or the server doesn't serve it.
-func (in *Invocation) NomadConfig() *api.Config {
+func (in *Invocation) NomadConfig() (*api.Config, error) {
 	if !in.UsesNomadVariables() {
 		if cfg, err := in.FrontConfig(); err == nil {
-			return cfg
+			return cfg, nil
 		}
 	}
-	return api.DefaultConfig()
+	return api.DefaultConfig(), in.refuseAnotherLogin()
+}
+
+// refuseAnotherLogin fails if `joule env` has copied Nomad's variables from another login than the command's.
+// The job would go to that login's cluster or customer, while all other commands use this one.
+func (in *Invocation) refuseAnotherLogin() error {
+	if err := in.applyContext(); err != nil || !in.CLI.IsSet("addr") {
+		return nil // the command has no login, so only the variables name a cluster
+	}
+	token, _ := in.Token()            // a command that needs the token reports the error
+	logins, _ := in.Contexts().List() // unreadable logins can't be compared
+	for _, login := range logins {
+		copied, _ := access.ReadToken(login.TokenFile()) // a cluster without tokens has none
+		isCopy := login.Addr == os.Getenv("NOMAD_ADDR") && copied == os.Getenv("NOMAD_TOKEN")
+		isAnother := login.Addr != in.CLI.String("addr") || token != "" && token != copied
+		if isCopy && isAnother {
+			return Invalidf("run `eval \"$(joule env)\"` again, or unset NOMAD_ADDR and NOMAD_TOKEN",
+				"NOMAD_ADDR, NOMAD_TOKEN: are those of the context %q, but this command uses another login", login.Name)
+		}
+	}
+	return nil
 }
 
 // UsesNomadVariables reports whether NOMAD_ADDR and NOMAD_TOKEN choose the Nomad. A named context overrides them as it
