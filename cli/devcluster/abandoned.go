@@ -18,7 +18,7 @@ func endAbandoned(parent string) error {
 
 // removeCluster ends the processes of the cluster in dir, and removes its mounts, cgroups and files.
 func removeCluster(dir string) error {
-	if err := errors.Join(killBelow(dir), removeTaskGroups(dir), removeMounts(dir)); err != nil {
+	if err := errors.Join(killBelow(dir), removeTaskGroups(dir), removeMounts(dir), removeNomadGroups(dir)); err != nil {
 		return err
 	}
 	return os.RemoveAll(dir)

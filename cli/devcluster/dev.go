@@ -173,6 +173,9 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
 		GatewayDomain: devDomain, GatewayAddr: gateway, Out: out, Reachable: append(strings.Fields(bucket.local), volumes.Addr), ServerExtra: loopbackBuckets + volumes.Block,
 	})
+	if err != nil && ctx.Err() != nil {
+		return errors.New("the cluster's start was interrupted")
+	}
 	if err != nil {
 		return err
 	}

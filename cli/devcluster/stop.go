@@ -54,7 +54,7 @@ func (c *Cluster) Stop() error {
 			errs = append(errs, s.Link.close())
 		}
 	}
-	errs = append(errs, killBelow(c.cfg.Dir), removeTaskGroups(c.cfg.Dir), removeMounts(c.cfg.Dir), c.removeCgroups())
+	errs = append(errs, killBelow(c.cfg.Dir), removeTaskGroups(c.cfg.Dir), removeMounts(c.cfg.Dir), removeNomadGroups(c.cfg.Dir))
 	return errors.Join(errs...)
 }
 
@@ -135,18 +135,15 @@ func poll(ctx context.Context, what string, check func() error) error {
 	}
 }
 
-// cgroupParent is the cgroup below which the cluster's Nomad clients keep theirs.
-func (c *Cluster) cgroupParent() string {
-	return fmt.Sprintf("/nomad/joule-%08x", crc32.ChecksumIEEE([]byte(c.cfg.Dir)))
+// cgroupParent is the cgroup below which the Nomad clients of the cluster in dir keep theirs.
+func cgroupParent(dir string) string {
+	return fmt.Sprintf("/nomad/joule-%08x", crc32.ChecksumIEEE([]byte(dir)))
 }
 
-// removeCgroups removes Nomad's cgroups, as far as they are empty. Those that all agents share stay while another
+// removeNomadGroups removes Nomad's cgroups, as far as they are empty. Those that all agents share stay while another
 // one runs on this machine. So does the parent of the tasks' cgroups, because another process may be using it.
-func (c *Cluster) removeCgroups() error {
-	if c.cfg.Reduced != "" {
-		return nil
-	}
-	parents := []string{c.cgroupParent()}
+func removeNomadGroups(dir string) error {
+	parents := []string{cgroupParent(dir)}
 	if !otherAgents() {
 		parents = []string{"/nomad", "/nomad.slice"}
 	}
@@ -162,8 +159,11 @@ func (c *Cluster) removeCgroups() error {
 			})
 		}
 	}
-	for _, dir := range slices.Backward(dirs) {
-		if err := os.Remove(dir); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
+	for _, group := range slices.Backward(dirs) {
+		// A cluster that may not remove cgroups has made none.
+		err := os.Remove(group)
+		isNotOurs := errors.Is(err, os.ErrPermission) || errors.Is(err, syscall.EROFS)
+		if err != nil && !isNotOurs && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EBUSY) {
 			return err
 		}
 	}

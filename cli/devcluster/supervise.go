@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"runtime"
 	"syscall"
@@ -69,6 +70,9 @@ func (p *Programs) Supervise(ctx context.Context, prefix string, body func(dir s
 func runSupervised(dir string, body func(dir string) error) error {
 	unix.CloseOnExec(errorFD)
 	supervisor := os.NewFile(errorFD, "supervisor")
+	// A dying supervisor causes one SIGTERM for each of its threads, and its output may be gone too.
+	// Neither may end this process before it has stopped the cluster.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
 	parent := os.Getppid()
 	err := body(dir)
 	if os.Getppid() != parent {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -41,6 +42,17 @@ func TestDevGetsItsUsualPortsAfterAKill(t *testing.T) {
 
 	dev := start("nothing")
 	child := clusterProcess(t, tmp)
+	kill(dev)
+	eventually(t, nomadWait, "stop of the cluster by the command's child", func() error {
+		_ = syscall.Kill(child, syscall.SIGTERM) // as the kernel does for each of the command's threads that ends late
+		if left := testkit.Must(os.ReadDir(tmp)); len(left) > 0 {
+			return fmt.Errorf("%v are left", left)
+		}
+		return nil
+	})
+
+	dev = start("a stop by the child")
+	child = clusterProcess(t, tmp)
 	succeed(t, syscall.Kill(child, syscall.SIGSTOP)) // as if it took long to stop its cluster
 	kill(dev)
 
