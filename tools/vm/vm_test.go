@@ -42,6 +42,7 @@ var machines = []machine{{"host", "", hostSuites}, {"cluster", "tsc_early_khz=12
 
 // hostSuites are the packages that depend on what a host's kernel and cgroups are.
 var hostSuites = []suite{
+	{pkg: "tools/testneeds", run: "Sandbox"},
 	{pkg: "driver/cgroup"},
 	{pkg: "driver/procevent"},
 	{pkg: "driver/oci"},
