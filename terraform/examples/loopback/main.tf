@@ -198,8 +198,9 @@ locals {
       bootstrap_expect = 1
     }
     client {
-      enabled = true
-      servers = ["127.0.0.1:${var.ports[7]}"]
+      enabled           = true
+      servers           = ["127.0.0.1:${var.ports[7]}"]
+      network_interface = "lo"
       options = {
         "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean"
         "driver.allowlist"     = "joule"
