@@ -33,7 +33,7 @@ cp tools/allowed-skips.txt $allowed_skips
 status=0
 
 # What is in no suite takes this many seconds on two 2 GHz cores: the static checks and the promises' stories.
-always=600
+always=720
 records=${TOOL_CACHE:-build}/passed-suites
 
 # These read tools/suites.sh.
