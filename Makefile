@@ -40,8 +40,13 @@ CLUSTER_TOOLS := $(CLUSTER_TOOLS:$(CURDIR)/%=%)
 DEMO_PROGRAMS := -nomad $(NOMAD) $(if $(RUNC),-runc $(RUNC))
 
 # The packages whose tests need no whole cluster. The slowest are named first, so that they start first.
-SLOWEST := ./settlement/internal/volumes ./driver/hostd ./settlement/server ./settlement/daemon ./settlement/journal ./settlement/gateway ./settlement/tunnel ./tools/servertorture
+SLOWEST := ./settlement/internal/volumes ./driver/hostd ./settlement/server ./settlement/daemon ./settlement/journal ./settlement/gateway ./settlement/tunnel ./cli/command ./tools/servertorture
 PACKAGES = $(filter-out %/e2e,$(call with_tests,$(SLOWEST) ./...))
+# `make test` leaves out the developers' simulations, benchmarks and test machines. They have few quick tests, and much to compile.
+LATER := $(addprefix tools/,bench cashiertorture freshmachine internal/interop pooltorture servertorture sim upgrade vm)
+QUICK_PACKAGES = $(filter-out $(call trees,$(LATER)),$(PACKAGES))
+# $(call trees,DIRECTORIES) matches the packages at or below the directories.
+trees = $(foreach dir,$(1),$(MODULE)/$(dir) $(MODULE)/$(dir)/%)
 with_tests = $(shell $(GO) list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' $(1))
 # Tests mostly wait, so more of them run at once than a small machine has cores.
 TEST_JOBS ?= $(shell n=$$(getconf _NPROCESSORS_ONLN); echo $$((n > 5 ? n : 5)))
@@ -231,12 +236,12 @@ $(TOOLS)/gotest: $(wildcard tools/internal/gotest/*.go tools/testneeds/*.go)
 .PHONY: compile-tests
 compile-tests: programs $(TOOLS)/gotest
 	@echo "compiling the tests: 3 to 9 minutes the first time, then seconds"
-	@$(call compile_tests,./...)
-	@$(call link_kept_tests,$(PACKAGES),plain)
+	@$(call compile_tests,$(QUICK_PACKAGES) $(UNCACHED))
+	@$(call link_kept_tests,$(QUICK_PACKAGES),plain)
 
 .PHONY: test
 test: RESULTS := build/test.json
-test: compile-tests ## run the quick tests of every package, and the main job end to end
+test: compile-tests ## run the quick tests, and the main job end to end
 	@rm -f $(RESULTS)
 	@echo "testing the packages, and a job, its bill and a failover on real clusters: 3 minutes the first time, then under one"
 	@status=0; $(MAKE) --no-print-directory --keep-going --jobs=2 test-uncached test-cached RESULTS=$(RESULTS) || status=1; \
@@ -246,7 +251,7 @@ test: compile-tests ## run the quick tests of every package, and the main job en
 test-uncached:
 	@$(GOTEST) $(UNCACHED) -vet=off -short -count=1 $(ARGS)
 test-cached:
-	@$(call test_packages,$(filter-out $(UNCACHED),$(PACKAGES)),$(QUICK_FLAGS),plain)
+	@$(call test_packages,$(filter-out $(UNCACHED),$(QUICK_PACKAGES)),$(QUICK_FLAGS),plain)
 
 .PHONY: test-full
 test-full: preflight-cluster ## install what is missing, and run every other test and check; needs root on Debian (docs/internals/development.md)

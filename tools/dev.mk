@@ -11,7 +11,6 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 
 # $(call chosen,PACKAGES) keeps the packages at or below the directories that ONLY lists, except for those that EXCEPT lists.
 chosen = $(filter-out $(call trees,$(EXCEPT)),$(if $(ONLY),$(filter $(call trees,$(ONLY)),$(1)),$(1)))
-trees = $(foreach dir,$(1),$(MODULE)/$(dir) $(MODULE)/$(dir)/%)
 
 # $(call files_with,PATTERN) lists the Go files that match a pattern, which may span lines.
 files_with = $(shell grep -rlPz --include='*.go' --exclude-dir=testdata --exclude-dir=e2e '$(1)' cli driver internal jobs keepalive raftstore settlement tools)
@@ -23,12 +22,14 @@ PRIVILEGE_FILES = $(call files_with,Gete?uid|tools/testneeds")
 shrinks := testing\.Short\(\)(?! \{\s+t\.Skip)
 # With TESTED=FILE, the results of root's `make test`, a test that passed there runs again only if it is random or one of these.
 REPEATED_TESTS = $(call tests_of,$(call files_with,$(shrinks)))
+# The results have no tests of the packages in LATER, so all of those run.
+LATER_TESTS = $(shell grep -rohP --include='*_test.go' '^func \K(Test|Fuzz|Example)\w*' $(LATER) | paste -sd '|')
 
 .PHONY: test-packages
 test-packages: build tools $(TOOLS)/gotest $(TOOLS)/litewitness $(TOOLS)/runsc cdi-hooks build/seaweedfs/bin/weed ## run every package's tests, the slow ones too (ONLY=DIRS, EXCEPT=DIRS)
 	@$(call compile_tests,$(call chosen,$(PACKAGES)))
 	@$(if $(TESTED),remaining=$$($(TOOLS)/gotest remaining $(TESTED) $(REPEATED_TESTS));) \
-		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) -count=1 $(if $(TESTED),-run "$$remaining") $(ARGS),plain)
+		$(call test_packages,$(call chosen,$(PACKAGES)),$(PACKAGE_FLAGS) -count=1 $(if $(TESTED),-run "$$remaining|^($(LATER_TESTS))$$") $(ARGS),plain)
 
 # The last release, whose programs and data must keep working.
 RELEASED := ba43debf
@@ -430,7 +431,7 @@ check-python: ## ruff, mypy and the library's promised names, with the environme
 	cd cli/python && export PATH=$(CURDIR)/build/python/bin:$$PATH RUFF_NO_CACHE=true && files='. ../../tools/wheel.py ../../jobs/python' && \
 		ruff check --config pyproject.toml $$files && ruff format --check --config pyproject.toml $$files && \
 		mypy --cache-dir $(or $(TOOL_CACHE),$(CURDIR)/build)/mypy $$files && \
-		PROMISED='$(abspath $(wildcard ../shared/compat/python.txt))' python -m pytest -q -p no:cacheprovider tests/test_released.py && \
+		PROMISED='$(abspath $(wildcard ../shared/compat/python.txt))' python -m pytest -q -p no:cacheprovider --basetemp=$(CURDIR)/build/pytest tests/test_released.py && \
 		MYPY_CACHE_DIR=$(or $(TOOL_CACHE),$(CURDIR)/build)/mypy/manual python tests/check_manual.py
 
 .PHONY: fmt-check

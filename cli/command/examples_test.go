@@ -103,7 +103,8 @@ func TestEveryCommandOfTheManualParses(t *testing.T) {
 			}
 		}
 	}
-	for _, pattern := range []string{"*.md", "jobs/*.md", "terraform/*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
+	// Listing the top directory would void Go's cached result after every build.
+	for _, pattern := range []string{"README.md", "ARCHITECTURE.md", "jobs/*.md", "terraform/*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md"} {
 		for _, page := range testkit.Must(fs.Glob(os.DirFS("../.."), pattern)) {
 			if strings.HasSuffix(page, "-commands.md") { // it is generated from the parser
 				continue

@@ -101,6 +101,7 @@ func (s *sweep) startsWith(run, want string) {
 }
 
 func TestR3_ASweepsUnfinishedRunsResumeWithTheirOut(t *testing.T) {
+	testkit.Slow(t)
 	for waits, want := range map[string]string{
 		"a B c": "b", "B a c": "b", "a c B": "b", "B C": "b c", "B C b": "c", "a B B": "b",
 		"a b c": "", "a B c b": "", "B C B c b": "",

@@ -110,6 +110,7 @@ func newSweepModel(t *testing.T) *sweepModel {
 }
 
 func TestR3_RandomSweepsKeepTheirNewestFiles(t *testing.T) {
+	testkit.Slow(t)
 	for seed := range *sweepSeeds {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			m, random := newSweepModel(t), rand.New(rand.NewPCG(uint64(seed), 0))

@@ -14,6 +14,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/ledger/ledgertest"
@@ -296,6 +297,7 @@ func TestAuditOfARightJournal(t *testing.T) {
 
 // Any history that the ledger makes passes: the audit raises no false alarm.
 func TestAuditOfRandomJournals(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		w := newWorld().setUp()

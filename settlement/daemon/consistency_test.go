@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 )
@@ -15,6 +16,7 @@ import (
 // A server without a leader answers stale reads, says how stale it is, and
 // refuses the others; the answers name who answered and where the leader is.
 func TestConsistencyOfReads(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := newServers(t, 3, 3)
 	s.start(0, 1, 2)

@@ -48,6 +48,7 @@ func TestHistoryBlock(t *testing.T) {
 // History moves to a bucket, and a server joins without copying it. That server's bills,
 // statements, backups and audits are whole, and it restarts while the bucket is down.
 func TestHistoryInABucket(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	var down atomic.Bool
 	down.Store(true)

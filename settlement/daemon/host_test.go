@@ -15,6 +15,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
@@ -179,6 +180,7 @@ func openRequest(key ed25519.PrivateKey) *joulev1.OpenLeaseRequest {
 // server, the same record through two of them counts once, and a session on a
 // follower outlives the leader.
 func TestHostOnFollowers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := newServers(t, 3, 3)
 	nomad, _ := fakeNomad(t)

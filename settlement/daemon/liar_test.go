@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/client"
@@ -19,6 +20,7 @@ import (
 // Rule O3: the leader of three servers writes a correction, a payout and a mint into the log,
 // past its own API. The other servers refuse them, and the audit of their journals says so.
 func TestLyingLeader(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := newServers(t, 3, 3)
 	nodes := make([]*node.Node, 3)

@@ -21,6 +21,7 @@ import (
 
 // A gateway and the CLI are given one server of three, and find the others. The gateway remembers them.
 func TestClientsLearnTheServers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := newServers(t, 3, 3)
 	s.start(0, 1, 2)

@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/audit"
 )
 
 // Two of three servers are lost for good. The third goes on alone with all that
 // it had, says so in the journal, and takes new ones in.
 func TestLostMajority(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := newServers(t, 3, 3)
 	s.start(0, 1, 2)

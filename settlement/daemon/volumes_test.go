@@ -18,6 +18,7 @@ import (
 )
 
 func TestV1_FollowersLeaveTheCatalogToTheLeader(t *testing.T) {
+	testkit.Slow(t)
 	s := newServers(t, 3, 3)
 	nomad, _ := fakeNomad(t)
 	testkit.NoError(t, os.WriteFile(s.dir+"/volumes.key", []byte("secret"), 0o600))

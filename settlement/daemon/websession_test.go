@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/access"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/client"
 )
 
 func TestWebSessionsHoldOnEveryServerAndWithoutALeader(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s, ctx := newServers(t, 3, 3), t.Context()
 	nomad, _ := fakeNomad(t)

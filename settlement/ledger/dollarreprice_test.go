@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -214,6 +215,7 @@ func TestM20_TheRevisionKeepsTheValueOfAFineInEscrow(t *testing.T) {
 }
 
 func TestM20_TinyPayoutsDoNotFixAnEarlierPrice(t *testing.T) {
+	testkit.Slow(t)
 	for _, tiny := range []string{"L500 J1 ", "L500 s1 L500 N1 ", "L500 s1 "} {
 		later := strings.Repeat(tiny, 140)
 		var got [2]wealth

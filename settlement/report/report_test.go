@@ -21,6 +21,7 @@ import (
 // Random reports of a random history agree with the bills and the ledger, whichever part of
 // the index is in memory, and across restarts.
 func TestReportsAgreeWithBillsAndBalances(t *testing.T) {
+	testkit.Slow(t)
 	for seed, batchMax := range []int{25, 70, 100_000} {
 		t.Run(fmt.Sprint("batches of ", batchMax), func(t *testing.T) {
 			w, r := newWorld(t), rand.New(rand.NewPCG(uint64(seed), 1))

@@ -194,6 +194,7 @@ func TestPools(t *testing.T) {
 
 // A standby that doesn't take over in a drill loses its lease, and the slot goes to another.
 func TestFailedDrill(t *testing.T) {
+	testkit.Slow(t)
 	f := start(t)
 	f.world()
 	for alloc, host := range map[string]string{"p1": "h1", "p2": "h2"} {

@@ -65,6 +65,7 @@ func (p *member) relay(t *testing.T, addr string, gate ed25519.PublicKey, key ed
 // Users of a service don't notice that its slot moves, on request or when its holder falls
 // silent: through a real server, gateway and tunnels.
 func TestUsersThroughFailovers(t *testing.T) {
+	testkit.Slow(t)
 	began := time.Now()
 	f := start(t)
 	f.world()

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -54,6 +55,7 @@ func (w *world) reportBusy() uint32 {
 }
 
 func TestH1_DoubtEnds(t *testing.T) {
+	testkit.Slow(t)
 	small := machine{cores: 1, memoryMiB: 2, claims: 8, segments: 3}
 	forger := small
 	forger.makesUp = true
@@ -81,6 +83,7 @@ func TestH1_DoubtEnds(t *testing.T) {
 }
 
 func TestH1_TheNextExamCapsAHostAgain(t *testing.T) {
+	testkit.Slow(t)
 	w, small := newWorld(t), &machine{cores: 1, memoryMiB: 2, claims: 8, segments: 3}
 	for range doubtedExams + 1 {
 		w.now = w.now.Add(48 * time.Hour)

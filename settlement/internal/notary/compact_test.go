@@ -95,6 +95,7 @@ func (s *server) answer(q *Query) (answer *joulev1.Receipts) {
 
 // Old leases take little room, and keep their receipts, also when the journal's files are in the archive.
 func TestOldLeasesAreCompacted(t *testing.T) {
+	testkit.Slow(t)
 	const leases, day = 2000, 86_400_000
 	archive := &flakyArchive{Dir: schedule.Dir{Path: t.TempDir()}}
 	s := newServerWith(t, node.History{Archive: archive, Keep: 90 * 24 * time.Hour, SegmentBytes: 256 << 10, PackEvery: 100 * time.Millisecond})

@@ -302,6 +302,7 @@ func TestR1_AVolumeIsNotAheadOfADroppedFirstCheckpoint(t *testing.T) {
 }
 
 func TestAClientOfRelease06CanReadItsRunsResults(t *testing.T) {
+	testkit.Slow(t)
 	for _, isNew := range []bool{true, false} {
 		simulate(t, 1, func(s *simulation) {
 			s.config.ClientAfter06 = isNew

@@ -183,6 +183,7 @@ const schema = `CREATE TABLE t(id INTEGER PRIMARY KEY, n, k, b); CREATE INDEX by
 WITH RECURSIVE ids(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM ids WHERE id < 4000) INSERT INTO t SELECT id, 0, random(), randomblob(900) FROM ids;`
 
 func TestSnapshotsOfSQLiteSurviveKilledHosts(t *testing.T) {
+	testkit.Slow(t)
 	if _, err := exec.LookPath("sqlite3"); err != nil {
 		t.Skip("needs sqlite3")
 	}

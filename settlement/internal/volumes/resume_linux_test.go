@@ -25,6 +25,7 @@ func (w *world) interrupting(v *remote.Volume) context.Context {
 }
 
 func TestAnInterruptedPutGoesOn(t *testing.T) {
+	testkit.Slow(t)
 	const size = 10 * mib
 	content := files{"a": noise(1, size)}
 	for name, meanwhile := range map[string]func(w *world, log string){
