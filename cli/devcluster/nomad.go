@@ -146,7 +146,7 @@ plugin "nomad-driver-joule" {
   }
 }
 %s`, h.Name, filepath.Join(h.dir, "nomad"), c.cfg.PluginDir, httpPort, rpcPort, cmp.Or(h.nomadLink, c.nomadRPC),
-		cgroupParent(c.cfg.Dir)+"/"+h.Name, h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
+		cgroupPrefix(c.cfg.Dir)+h.Name, h.ClientExtra, h.ConfigFile(), c.cfg.Joule, h.AgentExtra)
 	if err != nil {
 		return err
 	}

@@ -135,23 +135,25 @@ func poll(ctx context.Context, what string, check func() error) error {
 	}
 }
 
-// cgroupParent is the cgroup below which the Nomad clients of the cluster in dir keep theirs.
-func cgroupParent(dir string) string {
-	return fmt.Sprintf("/nomad/joule-%08x", crc32.ChecksumIEEE([]byte(dir)))
+// cgroupPrefix begins the parent cgroup of each Nomad client of the cluster in dir.
+// On v2, Nomad 1.6 reserves no cores unless that parent is directly below the root.
+func cgroupPrefix(dir string) string {
+	return fmt.Sprintf("/nomad-joule-%08x-", crc32.ChecksumIEEE([]byte(dir)))
 }
 
 // removeNomadGroups removes Nomad's cgroups, as far as they are empty. Those that all agents share stay while another
 // one runs on this machine. So does the parent of the tasks' cgroups, because another process may be using it.
 func removeNomadGroups(dir string) error {
-	parents := []string{cgroupParent(dir)}
+	parents := []string{cgroupPrefix(dir) + "*"}
 	if !otherAgents() {
-		parents = []string{"/nomad", "/nomad.slice"}
+		parents = append(parents, "/nomad", "/nomad.slice")
 	}
 	var dirs []string
 	for _, parent := range parents {
 		inV1, _ := filepath.Glob(cgroup.DefaultRoot + "/*" + parent)
-		for _, top := range append(inV1, cgroup.DefaultRoot+parent) {
-			_ = filepath.WalkDir(top, func(path string, d os.DirEntry, err error) error { // it may not exist
+		inV2, _ := filepath.Glob(cgroup.DefaultRoot + parent)
+		for _, top := range append(inV1, inV2...) {
+			_ = filepath.WalkDir(top, func(path string, d os.DirEntry, err error) error { // another cluster may be removing it
 				if err == nil && d.IsDir() {
 					dirs = append(dirs, path)
 				}
