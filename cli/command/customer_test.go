@@ -217,11 +217,15 @@ func TestANamespaceCountsOnlyOnItsOwnCluster(t *testing.T) {
 	login.Addr = r.url
 	testkit.NoError(t, login.Save("", ""))
 	t.Setenv("NOMAD_NAMESPACE", "acme")
-	for nomad, counts := range map[string]bool{"": true, r.url: true, serveCustomers(t, threeCustomers).url: false} {
+	staging := testkit.Must(contexts.Store(dir).New("staging"))
+	staging.Addr = serveCustomers(t, threeCustomers).url
+	testkit.NoError(t, staging.Save("", ""))
+	ownNomad := serveCustomers(t, threeCustomers).url
+	for nomad, counts := range map[string]bool{"": true, r.url: true, ownNomad: true, staging.Addr: false} {
 		t.Setenv("NOMAD_ADDR", nomad)
 		for _, words := range lines {
 			got := r.joule(t, dir, append([]string{"--context", "prod"}, words...))
-			if strings.Contains(got, "acme") != counts {
+			if strings.Contains(got, "acme") != counts || !counts && strings.Contains(got, "namespace=") {
 				t.Errorf("NOMAD_ADDR=%s joule %s: got %q", nomad, strings.Join(words, " "), got)
 			}
 		}
@@ -258,7 +262,8 @@ func TestNoJobGoesToAnEarlierLogin(t *testing.T) {
 	for _, c := range []struct {
 		current, flags string
 		isSubmitted    bool
-	}{{"earlier", "", true}, {"colleague", "", false}, {"later", "", false}, {"earlier", "--addr " + later.url, false}} {
+	}{{"earlier", "", true}, {"colleague", "", false}, {"later", "", false}, {"earlier", "--addr " + later.url, false},
+		{"earlier", "--addr " + earlier.url + "/ --token-file " + testkit.Must(store.Load("earlier")).TokenFile(), true}} {
 		testkit.NoError(t, store.Use(c.current))
 		got := earlier.joule(t, dir, strings.Fields(c.flags+" run shop"))
 		if strings.Contains(got, "namespace=acme") != c.isSubmitted {
@@ -267,7 +272,10 @@ func TestNoJobGoesToAnEarlierLogin(t *testing.T) {
 	}
 	testkit.NoError(t, store.Use("later"))
 	for _, words := range lines {
-		later.joule(t, dir, words)
+		got := later.joule(t, dir, words)
+		if strings.Contains(got, "RemoveVolume") || strings.Contains(got, "RemoveSecret") {
+			t.Errorf("joule %s: it deletes without having looked for users", strings.Join(words, " "))
+		}
 		if strayed := earlier.takeHeard(); strayed != "" {
 			t.Errorf("joule %s: the earlier login's server got %q", strings.Join(words, " "), strayed)
 		}

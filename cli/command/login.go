@@ -98,6 +98,9 @@ func reportLogin(in *frame.Invocation, me *joulev1.WhoAmIResponse, c *contexts.C
 	if os.Getenv("JOULE_ADDR") != "" {
 		in.Hint("JOULE_ADDR is set and overrides the current context: unset it, or pass --context")
 	}
+	if os.Getenv("NOMAD_ADDR") != "" {
+		in.Hint("NOMAD_ADDR is set, and jobs go there: unset it, or run `eval \"$(joule env)\"` again")
+	}
 	return in.Done(me, 0, "logged in to %s as %s (%s); the current context is %s", c.Addr, c.Person, c.Role, c.Name)
 }
 

@@ -106,10 +106,8 @@ func runJob(in *frame.Invocation) error {
 	if err := fitRun(in, &o); err != nil {
 		return err
 	}
-	if in.UsesNomadVariables() { // they may be refused, which must come before any file is sent
-		if _, err := in.NomadConfig(); err != nil {
-			return err
-		}
+	if err := in.CheckNomadLogin(); err != nil {
+		return err
 	}
 	err = quoteRun(in, &o)
 	if err != nil && !o.Location.Anywhere() { // only the quote shows that the servers keep the run there
@@ -203,7 +201,8 @@ func findNamespace(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool
 		return nil
 	}
 	customer, err := in.Customer()
-	if err != nil && named {
+	isOfAnotherCluster := o.Namespace == "" && os.Getenv("NOMAD_NAMESPACE") != ""
+	if err != nil && (named || isOfAnotherCluster) {
 		return err
 	}
 	o.Namespace = cmp.Or(customer.GetNamespace(), o.Namespace)

@@ -125,6 +125,9 @@ func listSecrets(in *frame.Invocation) error {
 }
 
 func removeSecret(in *frame.Invocation) error {
+	if err := in.CheckNomadLogin(); err != nil { // or the search for its users would find none
+		return err
+	}
 	var users []string
 	_ = withNomad(in, func(_ string, nomad *app.Client) (err error) { // a token may lack the right to read jobs
 		users, err = nomad.UsersOfSecret(in.CLI.Context, in.Arg(0))

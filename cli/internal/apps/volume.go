@@ -335,6 +335,9 @@ func removeVolume(vs *volumes, m volume.Mount) error {
 	if err := vs.in.Confirmed("deleting a volume or snapshot"); err != nil {
 		return err
 	}
+	if err := vs.in.CheckNomadLogin(); err != nil { // or the search for its users would find none
+		return err
+	}
 	if names := appsWith(vs.in, m); len(names) > 0 {
 		return frame.Failf(frame.ExitConflict, "stop the app, or deploy it without these files", "%s is mounted by %s, which couldn't start another task", vs.in.Arg(0), someOf(names))
 	}

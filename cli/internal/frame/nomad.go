@@ -25,7 +25,15 @@ func (in *Invocation) NomadConfig() (*api.Config, error) {
 	return api.DefaultConfig(), in.refuseAnotherLogin()
 }
 
-// refuseAnotherLogin fails if `joule env` has copied Nomad's variables from another login than the command's.
+// CheckNomadLogin returns NomadConfig's refusal without asking a server, for commands that must know it before they change anything.
+func (in *Invocation) CheckNomadLogin() error {
+	if !in.UsesNomadVariables() {
+		return nil
+	}
+	return in.refuseAnotherLogin()
+}
+
+// refuseAnotherLogin fails if `joule env` has copied Nomad's variables from another saved login than the command's.
 // The job would go to that login's cluster or customer, while all other commands use this one.
 func (in *Invocation) refuseAnotherLogin() error {
 	if err := in.applyContext(); err != nil || !in.CLI.IsSet("addr") {
@@ -36,9 +44,12 @@ func (in *Invocation) refuseAnotherLogin() error {
 	for _, login := range logins {
 		copied, _ := access.ReadToken(login.TokenFile()) // a cluster without tokens has none
 		isCopy := login.Addr == os.Getenv("NOMAD_ADDR") && copied == os.Getenv("NOMAD_TOKEN")
-		isAnother := login.Addr != in.CLI.String("addr") || token != "" && token != copied
+		isAnother := token != copied
+		if token == "" || copied == "" { // otherwise the token tells, for a cluster has several addresses
+			isAnother = login.Addr != in.CLI.String("addr")
+		}
 		if isCopy && isAnother {
-			return Invalidf("run `eval \"$(joule env)\"` again, or unset NOMAD_ADDR and NOMAD_TOKEN",
+			return Invalidf("pass --context "+login.Name+" to use that one, or run `eval \"$(joule env)\"` again",
 				"NOMAD_ADDR, NOMAD_TOKEN: are those of the context %q, but this command uses another login", login.Name)
 		}
 	}

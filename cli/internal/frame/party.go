@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/contexts"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -52,10 +53,13 @@ func (in *Invocation) Customer() (*joulev1.CustomerSummary, error) {
 // Namespace returns the Nomad namespace that the user has named, or "". If `joule env` has set Nomad's variables
 // for another cluster than the named context's, their namespace may be another customer's here, and doesn't count.
 func (in *Invocation) Namespace() string {
-	nomad := os.Getenv("NOMAD_ADDR")
 	_ = in.applyContext() // the command's first call reports a context that can't be loaded
-	if in.CLI.String("context") != "" && nomad != "" && nomad != in.CLI.String("addr") {
-		return in.CLI.String("namespace")
+	nomad := os.Getenv("NOMAD_ADDR")
+	if in.CLI.String("context") != "" && nomad != in.CLI.String("addr") {
+		logins, _ := in.Contexts().List() // unreadable logins can't be compared
+		if slices.ContainsFunc(logins, func(login *contexts.Context) bool { return login.Addr == nomad }) {
+			return in.CLI.String("namespace")
+		}
 	}
 	return cmp.Or(in.CLI.String("namespace"), os.Getenv("NOMAD_NAMESPACE"))
 }
