@@ -243,7 +243,7 @@ compile-tests: programs $(TOOLS)/gotest
 test: RESULTS := build/test.json
 test: compile-tests ## run the quick tests, and the main job end to end
 	@rm -f $(RESULTS)
-	@echo "testing the packages, and a job, its bill and a failover on real clusters: 3 minutes the first time, then under one"
+	@echo "testing the packages, and a job, its bill and a failover on real clusters: 3 minutes, or 1 after a small edit"
 	@status=0; $(MAKE) --no-print-directory --keep-going --jobs=2 test-uncached test-cached RESULTS=$(RESULTS) || status=1; \
 		$(TOOLS)/gotest summary $(RESULTS) && exit $$status
 
