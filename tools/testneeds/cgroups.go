@@ -85,13 +85,26 @@ func enterCgroups(dir string) error {
 		if h.isV2 {
 			err = errors.Join(err, join(h.group+"/tests"), delegate(h.group))
 		}
-		// crun refuses a machine that mixes v1 and v2 by this file, and must do so in the sandbox too.
 		if filepath.Base(h.mount) == "unified" {
-			err = errors.Join(err, mount(h.mount+"/cgroup.controllers", h.group+"/cgroup.controllers", "", unix.MS_BIND, ""))
+			err = errors.Join(err, showControllers(h))
 		}
 		err = errors.Join(err, replaceMount(h.mount, h.group))
 	}
 	return err
+}
+
+// showControllers shows the machine's list of v2 controllers in the sandbox. By that list, crun refuses a machine that
+// mixes v1 and v2. A copy is mounted, because programs would take a mount of the file itself for another hierarchy.
+func showControllers(h hierarchy) error {
+	const copied = insideFile + "/controllers"
+	list, err := os.ReadFile(h.mount + "/cgroup.controllers")
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(copied, list, 0o644); err != nil {
+		return err
+	}
+	return mount(copied, h.group+"/cgroup.controllers", "", unix.MS_BIND, "")
 }
 
 // join makes a cgroup, and moves this process into it.
