@@ -9,20 +9,14 @@ import (
 )
 
 // The library (v1.7.3 and v1.8.0) looks for the entry before those that a
-// leader sends in the log alone, though a snapshot may end with it, and when a
-// snapshot is installed over a monotonic log store it drops the whole log, also
-// what lies behind the snapshot. So a follower that got a snapshot and the
-// first entries behind it, and whose answer was lost, refuses them when they
-// come again, gets the snapshot again and drops entries that it had
-// acknowledged, on and on until the leader has a newer snapshot. Should the
-// leader end meanwhile, what it had committed with that follower is gone. And
-// one whose log was dropped remembers how long it was, and refuses what it
-// doesn't find there (hashicorp/raft#697).
+// leader sends in the log alone, though a snapshot may end with it. So a follower
+// that got a snapshot and the first entries behind it, and whose answer was lost,
+// refuses them when they come again. And one whose log was dropped for a snapshot
+// remembers how long it was, and refuses what it doesn't find there (hashicorp/raft#697).
 //
 // covered is what failStop does about it: it answers for the entry that the
-// newest snapshot ends with, keeps what follows on it, and answers for entries
-// that were dropped with one that gives way to the leader's. TestCovered* shows
-// each.
+// newest snapshot ends with, and answers for entries that were dropped with one
+// that gives way to the leader's. TestCovered* shows each.
 type covered struct {
 	mu          sync.Mutex
 	index, term uint64 // of the newest snapshot's last entry; 0: none
@@ -63,51 +57,52 @@ func (c *covered) stored() {
 	c.installed, c.dropped = false, 0
 }
 
-// keeps reports whether a deletion of the whole log is to be left undone,
-// because the log goes on behind the snapshot that was installed.
-func (c *covered) keeps(s LogStore, min, max uint64) (bool, error) {
+// deleting is told of each deletion from the log, and notes the one that follows an installed snapshot.
+func (c *covered) deleting(s LogStore, min, max uint64) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.installed {
-		return false, nil
+		return nil
 	}
 	first, err := s.FirstIndex()
 	if err != nil {
-		return false, err
+		return err
 	}
 	last, err := s.LastIndex()
 	if err != nil {
-		return false, err
+		return err
 	}
 	if min > first || max < last { // compacted behind a snapshot of its own
-		return false, nil
+		return nil
 	}
-	c.installed = false
-	if last <= c.index {
-		return false, nil
-	}
-	if first == c.index+1 {
-		return true, nil
-	}
-	var l raft.Log
-	if first <= c.index {
-		if err := s.GetLog(c.index, &l); err != nil {
-			return false, fmt.Errorf("read log entry %d: %w", c.index, err)
-		}
-		if l.Term == c.term {
-			return true, nil
-		}
-	}
-	c.dropped = last
-	return false, nil
+	c.installed, c.dropped = false, last
+	return nil
 }
 
 func (c *covered) newest(index, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if index >= c.index {
+	if !c.reachesLocked(index, term) {
 		c.index, c.term = index, term
 	}
+}
+
+// end returns the newest snapshot's last entry.
+func (c *covered) end() (index, term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.index, c.term
+}
+
+// reaches reports whether the newest snapshot ends at an entry or later, in the order of Snapshots.List.
+func (c *covered) reaches(index, term uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reachesLocked(index, term)
+}
+
+func (c *covered) reachesLocked(index, term uint64) bool {
+	return c.term > term || c.term == term && c.index >= index
 }
 
 // coveringSnapshots tells covered of every snapshot.

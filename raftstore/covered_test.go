@@ -121,7 +121,7 @@ func TestCoveredEntriesBehindASnapshotStay(t *testing.T) {
 }
 
 // The server's own snapshot is ready just when another was installed: the library
-// compacts the log before it drops it. What follows on the installed one stays.
+// compacts the log before it drops it. The dropped entries still give way to the leader's.
 func TestCoveredLogIsCompactedMeanwhile(t *testing.T) {
 	t.Parallel()
 	f := newFollower(t)
@@ -129,15 +129,17 @@ func TestCoveredLogIsCompactedMeanwhile(t *testing.T) {
 		t.Fatal("the entries were refused")
 	}
 	logs := f.s.logs
-	logs.covered.newest(55, 2)
+	logs.covered.newest(55, 3)
 	logs.covered.restored()
 	for _, r := range [][2]uint64{{1, 10}, {11, 60}} {
 		if err := logs.DeleteRange(r[0], r[1]); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f.holds(56, 2)
-	f.holds(60, 2)
+	var entry raft.Log
+	if err := logs.GetLog(60, &entry); err != nil || entry.Type != standIn {
+		t.Errorf("entry 60: got type %d, %v, want a stand-in", entry.Type, err)
+	}
 }
 
 // hashicorp/raft#697: a snapshot replaces a log that went another way.

@@ -18,16 +18,16 @@
 //     was torn (seal.go): the log store finds neither by itself.
 //   - Snapshots are on disk, all of them, before Raft hears of it and an older one
 //     goes, with a checksum over their description too (snapshots.go).
-//   - A log whose newest segment was being filled when the process died can be
-//     written again (wal.go).
-//   - A snapshot that is installed takes nothing along that was acknowledged, and
-//     leaves no follower behind that refuses everything (covered.go).
+//   - A restart takes nothing for written that may be only in the page cache, and can
+//     go on with a segment that was being filled when the process died (wal.go).
+//   - A late or repeated call takes no follower back (late.go). A snapshot that is
+//     installed leaves no follower behind that refuses everything (covered.go).
 //   - A vote that a crash has stored in part counts for nobody (votes.go).
 //   - A restore that fails on a running server stops it as well, since its
 //     state is then neither the old nor the new one.
 //   - A read point (VerifyRead) that also holds right after an election: the
 //     library's VerifyLeader alone does not wait for the entries of earlier
-//     Raft terms.
+//     Raft terms, and counts old answers and non-voters (confirm.go).
 //   - A follower answers its leader's heartbeats while it installs a snapshot
 //     (inbound.go).
 //   - A leader whose disk has stalled can step aside (stall.go).

@@ -137,16 +137,13 @@ func (s *failStop) StoreLogs(logs []*raft.Log) error {
 			return err
 		}
 		s.covered.stored()
-		if s.mark.f == nil {
-			return nil
-		}
 		return s.mark.set(logs[len(logs)-1].Index)
 	})
 }
 
 func (s *failStop) DeleteRange(min, max uint64) error {
 	return s.write(fmt.Sprintf("delete log entries %d to %d", min, max), func() error {
-		if keep, err := s.covered.keeps(s.store, min, max); err != nil || keep {
+		if err := s.covered.deleting(s.store, min, max); err != nil {
 			return err
 		}
 		if s.mark.f != nil {

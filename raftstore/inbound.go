@@ -24,11 +24,12 @@ type inbound struct {
 	Transport
 	calls      chan raft.RPC
 	patience   time.Duration // after which a caller has given up
+	covered    *covered
 	installing atomic.Bool
 }
 
-func newInbound(t Transport, patience time.Duration) *inbound {
-	return &inbound{Transport: t, calls: make(chan raft.RPC), patience: patience}
+func newInbound(t Transport, patience time.Duration, c *covered) *inbound {
+	return &inbound{Transport: t, calls: make(chan raft.RPC), patience: patience, covered: c}
 }
 
 // Consumer implements raft.Transport.
@@ -40,9 +41,15 @@ func (in *inbound) pass(r *raft.Raft, down <-chan struct{}) {
 		select {
 		case call := <-in.Transport.Consumer():
 			call.Command = fromVoter(call.Command, r)
-			if snapshot, ok := call.Command.(*raft.InstallSnapshotRequest); ok {
-				in.install(r, call, snapshot.Term, down)
-			} else {
+			switch request := call.Command.(type) {
+			case *raft.InstallSnapshotRequest:
+				if !in.answerKnownSnapshot(call, request, down) {
+					in.install(r, call, request.Term, down)
+				}
+			case *raft.AppendEntriesRequest:
+				call.Command = in.safeAppend(request)
+				in.deliver(call, down)
+			default:
 				in.deliver(call, down)
 			}
 		case <-down:

@@ -13,11 +13,6 @@ import (
 // leader does not know which entries of its predecessors are committed until
 // one of its own is.
 //
-// The library counts a follower's next answer as its agreement, also one to a
-// heartbeat that was sent before the call. Should such an answer arrive so late
-// that a successor was elected in between (at least ElectionTimeout), the read
-// may miss that successor's entries; Barrier has no such exception.
-//
 // Its errors are *NotLeaderError, ErrLeadershipLost, ErrShutdown, ErrFailed and
 // ctx's.
 func (s *Store) VerifyRead(ctx context.Context) error {
@@ -33,11 +28,8 @@ func (s *Store) verifyRead(ctx context.Context) error {
 		return s.firstRead(ctx)
 	}
 	commit := s.raft.CommitIndex()
-	if err := s.await(ctx, func() error { return s.raft.VerifyLeader().Error() }); err != nil {
-		return s.opError("verify leader", err)
-	}
-	if s.raft.CurrentTerm() != term {
-		return s.notLeader()
+	if err := s.confirmLeader(ctx, term); err != nil {
+		return err
 	}
 	return s.fsm.applied.wait(ctx, commit, s.down, s.downErr)
 }
@@ -64,8 +56,8 @@ func (s *Store) firstRead(ctx context.Context) error {
 }
 
 // Barrier appends an empty entry and waits until this server has applied it,
-// and so everything before it. It is a read point like VerifyRead without that
-// one's exception, at the price of a replicated write. Errors as VerifyRead.
+// and so everything before it. It is a read point like VerifyRead,
+// at the price of a replicated write. Errors as VerifyRead.
 func (s *Store) Barrier(ctx context.Context) error {
 	err := s.await(ctx, func() error {
 		f := s.raft.Barrier(s.cfg.EnqueueTimeout)

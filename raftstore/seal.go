@@ -99,18 +99,27 @@ func openMark(path string) (mark, error) {
 	return mark{f}, nil
 }
 
-// check compares the log's last entry with the mark.
-func (m mark) check(last uint64) error {
+// read returns the entry that the mark names; 0 if that isn't known.
+func (m mark) read() (uint64, error) {
 	if m.f == nil {
-		return nil
+		return 0, nil
 	}
 	var b [markSize]byte
 	if n, err := m.f.ReadAt(b[:], 0); err != nil && !errors.Is(err, io.EOF) {
-		return fmt.Errorf("read the log's mark: %w", err)
+		return 0, fmt.Errorf("read the log's mark: %w", err)
 	} else if n < markSize || crc32.Checksum(b[:8], castagnoli) != binary.LittleEndian.Uint32(b[8:]) {
-		return nil // never written, or torn: it is no more than a mark
+		return 0, nil // never written, or torn: it is no more than a mark
 	}
-	if had := binary.LittleEndian.Uint64(b[:]); last < had {
+	return binary.LittleEndian.Uint64(b[:]), nil
+}
+
+// check compares the log's last entry with the mark.
+func (m mark) check(last uint64) error {
+	had, err := m.read()
+	if err != nil {
+		return err
+	}
+	if last < had {
 		return fmt.Errorf("the log ends at entry %d, but had entry %d on disk: %w; remove this server from the cluster and add it anew with an empty directory",
 			last, had, ErrDamaged)
 	}
@@ -118,6 +127,9 @@ func (m mark) check(last uint64) error {
 }
 
 func (m mark) set(index uint64) error {
+	if m.f == nil {
+		return nil
+	}
 	b := binary.LittleEndian.AppendUint64(nil, index)
 	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 	if _, err := m.f.WriteAt(b, 0); err != nil {

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 // SnapshotFS is the file system under snapshots: raft-wal's, with directories. A
@@ -25,7 +27,10 @@ type SnapshotFS interface {
 // machineFS is the machine's.
 type machineFS struct{ *fs.FS }
 
-var _ SnapshotFS = machineFS{}
+var (
+	_ SnapshotFS       = machineFS{}
+	_ pagecache.Purger = machineFS{}
+)
 
 func (machineFS) MakeDir(dir string) error {
 	err := os.Mkdir(dir, 0o700)
@@ -54,3 +59,6 @@ func (machineFS) ListDirs(dir string) ([]string, error) {
 }
 
 func (machineFS) RemoveDir(dir string) error { return os.Remove(dir) }
+
+// Purge implements pagecache.Purger.
+func (machineFS) Purge(dir string, names ...string) error { return pagecache.Purge(dir, names...) }

@@ -22,6 +22,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 // The files of a snapshot, in the order in which they are written. Each is on
@@ -329,6 +331,10 @@ func (s *Snapshots) reap() error {
 func (s *Snapshots) tidy() error {
 	ids, err := s.fs.ListDirs(s.dir)
 	for _, id := range ids {
+		// Only the description can be missing from the disk, because the other files were synced before it was begun.
+		if err := pagecache.PurgeIn(s.fs, filepath.Join(s.dir, id), metaFile); err != nil {
+			return err
+		}
 		if _, metaErr := s.meta(id); errors.Is(metaErr, os.ErrNotExist) || filepath.Ext(id) == ".tmp" {
 			err = errors.Join(err, s.remove(id))
 		}

@@ -18,6 +18,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/fs"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 // Store is one server's part in the cluster. All methods are safe for
@@ -55,6 +57,8 @@ type Store struct {
 
 	readSlot chan struct{} // one barrier at a time
 	readTerm atomic.Uint64 // the Raft term in which a barrier was applied here
+
+	confirmed confirmations
 }
 
 // Open starts this server: it restores the newest snapshot into sm, takes up
@@ -133,7 +137,7 @@ func open(cfg Config, sm StateMachine, log *slog.Logger, wrap func(Transport) Tr
 	if err != nil {
 		return nil, err
 	}
-	s.inbound = newInbound(s.trans, s.cfg.RPCTimeout)
+	s.inbound = newInbound(confirming{s.trans, &s.confirmed}, s.cfg.RPCTimeout, &store.covered)
 	if s.raft, err = newRaft(rc, s.fsm, cache, store, covering, s.inbound); err != nil {
 		if s.fsm.refused != nil { // the library only says that there is no good snapshot
 			err = fmt.Errorf("%w: %w", err, s.fsm.refused)
@@ -206,6 +210,9 @@ func (s *Store) openLog() (*failStop, error) {
 		return nil, err
 	}
 	s.markFile = m.f
+	if err := pagecache.Purge(s.cfg.Dir); err != nil { // the directories may be new
+		return nil, err
+	}
 	w, err := openWAL(dir, s.cfg.segmentBytes, m, newHCLogger(s.log, "raft.log"))
 	if err != nil {
 		return nil, fmt.Errorf("open raft log in %q: %w", dir, err)

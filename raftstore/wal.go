@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -13,11 +14,13 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 // openWAL opens the log in dir, which must exist.
 func openWAL(dir string, segmentBytes int, m mark, log hclog.Logger) (*wal.WAL, error) {
-	meta := &metadb.BoltMetaDB{}
+	meta := &boltMeta{}
 	w, err := openWALIn(dir, segmentBytes, meta, fs.New(), m, log)
 	if err != nil {
 		return nil, errors.Join(err, meta.Close())
@@ -25,9 +28,20 @@ func openWAL(dir string, segmentBytes int, m mark, log hclog.Logger) (*wal.WAL, 
 	return w, nil
 }
 
+// boltMeta is raft-wal's database of segments, Raft term and vote, on the machine's disk.
+type boltMeta struct{ metadb.BoltMetaDB }
+
+var _ pagecache.Purger = (*boltMeta)(nil)
+
+// Purge implements pagecache.Purger.
+func (*boltMeta) Purge(dir string, names ...string) error { return pagecache.Purge(dir, names...) }
+
 func openWALIn(dir string, segmentBytes int, meta types.MetaStore, vfs types.VFS, m mark, log hclog.Logger) (*wal.WAL, error) {
+	if err := pagecache.PurgeIn(meta, dir, metadb.FileName); err != nil {
+		return nil, err
+	}
 	filer := segment.NewFiler(dir, vfs)
-	if err := renewSealedTail(dir, meta, filer, m, log); err != nil {
+	if err := renewTail(dir, meta, filer, m, log); err != nil {
 		return nil, asDamage(fmt.Errorf("mend the newest segment: %w", err))
 	}
 	w, err := wal.Open(dir, wal.WithLogger(log), wal.WithSegmentSize(segmentBytes), wal.WithMetaStore(meta), wal.WithSegmentFiler(filer))
@@ -41,13 +55,15 @@ func asDamage(err error) error {
 	return err
 }
 
-// renewSealedTail mends what raft-wal v0.4.2 leaves behind when the process or
-// the power goes between the write that fills a segment and the note that it is
-// full, or in the middle of that write: after its recovery it takes the segment
-// for full and refuses every append from then on ("segment is sealed"), at each
-// start again. The segment's entries are written to a new one, which takes its
-// place. TestSegmentFilledAtACrash shows whether the library still needs this.
-func renewSealedTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mark, log hclog.Logger) error {
+// renewTail copies the newest segment's entries to a new file, which takes its place, if
+// the last process may have ended in the middle of a write. It has two reasons:
+//
+//   - Entries behind the mark may be in the page cache alone (rule P1). Raft
+//     acknowledges an entry that it finds in its log, without another write.
+//   - If that write filled the segment, raft-wal v0.4.2 takes the segment for full
+//     and refuses every append ("segment is sealed"), at each start again.
+//     TestSegmentFilledAtACrash shows whether the library still needs this.
+func renewTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mark, log hclog.Logger) error {
 	state, err := meta.Load(dir)
 	if err != nil {
 		return err
@@ -65,26 +81,28 @@ func renewSealedTail(dir string, meta types.MetaStore, filer types.SegmentFiler,
 		return err
 	}
 	defer old.Close()
-	if sealed, _, err := old.Sealed(); err != nil || !sealed {
-		return err
-	}
 	// A bit that flipped looks like a torn end too: then nothing is written, for
 	// the entries behind it are still there.
-	if err := m.check(max(old.LastIndex(), info.BaseIndex-1)); err != nil {
+	last := old.LastIndex()
+	if err := m.check(max(last, info.BaseIndex-1)); err != nil {
 		return err
 	}
-	log.Warn("the newest segment was filled when this server stopped: it is written anew", "base", info.BaseIndex)
-
-	var entries []types.LogEntry
-	for i := info.MinIndex; i <= old.LastIndex(); i++ {
-		buf, err := old.GetLog(i)
-		if err != nil {
-			return fmt.Errorf("read entry %d: %w", i, err)
-		}
-		entries = append(entries, types.LogEntry{Index: i, Data: append([]byte(nil), buf.Bs...)})
-		if err := buf.Close(); err != nil {
-			return err
-		}
+	if last == 0 {
+		// The library syncs a file's name with its first entry, but only if it has created the file itself.
+		return filer.Delete(info.BaseIndex, info.ID)
+	}
+	sealed, _, err := old.Sealed()
+	if err != nil {
+		return err
+	}
+	synced, err := m.read()
+	if err != nil || !sealed && last == synced {
+		return err
+	}
+	log.Info("the log's newest segment may not be on disk whole: writing it again", "first", info.MinIndex, "last", last)
+	entries, err := readEntries(old, info.MinIndex, last)
+	if err != nil {
+		return err
 	}
 	// The id is spent before there is a file with it: Open deletes the file if
 	// this does not get further.
@@ -111,14 +129,43 @@ func renewSealedTail(dir string, meta types.MetaStore, filer types.SegmentFiler,
 		state.NextSegmentID++
 		state.Segments = append(state.Segments, next) // Open makes its file
 	}
-	return meta.CommitState(state)
+	if err := meta.CommitState(state); err != nil {
+		return err
+	}
+	return m.set(last)
+}
+
+// readEntries returns a segment's encoded entries. It checks each one, so that the only
+// file with a damaged entry's original bytes is never replaced.
+func readEntries(from types.SegmentReader, first, last uint64) ([]types.LogEntry, error) {
+	var entries []types.LogEntry
+	var codec wal.BinaryCodec
+	for index := first; index <= last; index++ {
+		buf, err := from.GetLog(index)
+		if err != nil {
+			return nil, fmt.Errorf("log entry %d: %w: %w", index, ErrDamaged, err)
+		}
+		encoded := slices.Clone(buf.Bs)
+		if err := buf.Close(); err != nil {
+			return nil, err
+		}
+		var entry raft.Log
+		if err := codec.Decode(encoded, &entry); err != nil {
+			return nil, fmt.Errorf("log entry %d: %w: %w", index, ErrDamaged, err)
+		}
+		if err := unsealEntry(index, &entry); err != nil {
+			return nil, err
+		}
+		entries = append(entries, types.LogEntry{Index: index, Data: encoded})
+	}
+	return entries, nil
 }
 
 // dropCoveredLog finishes what a stop in the middle of installing a snapshot
 // left half done: the snapshot is on disk, the older log that it replaces still
 // there. The library would go on behind the snapshot, which the log store
-// refuses to append to the older log, at each start again. Only a snapshot that
-// can be read replaces anything.
+// refuses to append to the older log, at each start again. A longer log goes too if it
+// contradicts the snapshot. Only a snapshot that can be read replaces anything.
 func dropCoveredLog(store *failStop, snaps raft.SnapshotStore) error {
 	last, err := store.LastIndex()
 	if err != nil {
@@ -128,8 +175,18 @@ func dropCoveredLog(store *failStop, snaps raft.SnapshotStore) error {
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
-	if last == 0 || len(metas) == 0 || metas[0].Index <= last {
+	if last == 0 || len(metas) == 0 {
 		return nil
+	}
+	if metas[0].Index <= last {
+		var entry raft.Log
+		err := store.GetLog(metas[0].Index, &entry)
+		if errors.Is(err, raft.ErrLogNotFound) { // compacted
+			return nil
+		}
+		if err != nil || entry.Term == metas[0].Term {
+			return err
+		}
 	}
 	_, r, err := snaps.Open(metas[0].ID) // which checks the whole of it
 	if err != nil {

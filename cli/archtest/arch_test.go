@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/exitcode", "internal/filetree", "internal/geo", "internal/sleep", "internal/startcode", "internal/volume"}
+var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/exitcode", "internal/filetree", "internal/geo", "internal/pagecache", "internal/sleep", "internal/startcode", "internal/volume"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -282,6 +282,7 @@ var table = map[string]rule{
 	"driver/dirstream":          {},
 
 	"internal/atomicfile": {},
+	"internal/pagecache":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"internal/chunks":     {},
 	"internal/cuda":       {},
 	"internal/durations":  {},
@@ -324,6 +325,7 @@ var table = map[string]rule{
 		ours:   append([]string{"jobs", "cli/demo", "cli/demo/database", "cli/devcluster", "settlement/loopback"}, apis...),
 		theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"tools/mutants":    {},
+	"tools/simreplay":  {},
 	"internal/dirlock": {},
 	// It judges the driver and the servers, and shares nothing with them.
 	"tools/pooltorture/check": {},

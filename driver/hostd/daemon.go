@@ -281,6 +281,11 @@ func (d *daemon) outlast(id string) bool {
 	if err != nil || t.lease() == 0 {
 		return false
 	}
+	// The record is written again, because a sync that the earlier hostd saw fail wouldn't be repeated (rule P1).
+	if err := t.save(func(*record) {}); err != nil {
+		t.log.Error("the task's record may not outlive a power failure", "error", err)
+		return true
+	}
 	t.outlast()
 	return true
 }

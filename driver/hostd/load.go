@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+
+	"github.com/joulecloud/joule/driver/statefile"
 )
 
 // load takes up every task of an earlier hostd.
@@ -36,6 +38,10 @@ func (d *daemon) load() error {
 				return err
 			}
 			continue
+		}
+		// The earlier hostd may have died between replacing the record and syncing its name (rule P1).
+		if err := statefile.SyncDir(dir); err != nil {
+			d.log.Error("the task's record may not outlive a power failure", "task", rec.Request.ID, "error", err)
 		}
 		if err := d.resume(rec); err != nil {
 			return fmt.Errorf("take up task %q: %w", rec.Request.ID, err)

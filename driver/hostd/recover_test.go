@@ -312,7 +312,16 @@ func TestExpectedLeases(t *testing.T) {
 	if err := errors.Join(err, sp.Close()); err != nil {
 		t.Fatal(err)
 	}
+	recordPath := filepath.Join(r.cfg.DataDir, tasksDir, hostapi.ContainerID(req.ID), taskFile)
+	unsynced, err := os.Open(recordPath) // while it is open, no other file gets its number
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unsynced.Close()
 	r.start()
+	if os.SameFile(testkit.Must(unsynced.Stat()), testkit.Must(os.Stat(recordPath))) {
+		t.Error("the record wasn't written again, although its sync may have failed")
+	}
 	p.end(0, 0)
 	r.wantExact(r.bill(req), p)
 	if err := r.stop(); err != nil {

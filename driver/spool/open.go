@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 const (
@@ -30,6 +31,10 @@ func open(path string, log *slog.Logger) (f *file, st *state, setAside string, e
 	if f == nil {
 		f, st, err = install(path, newState(), nothing)
 		return f, st, "", err
+	}
+	// hostd sends the records that it finds, and signs the next ones as their successors.
+	if err := pagecache.Purge(filepath.Dir(path), filepath.Base(path)); err != nil {
+		return nil, nil, "", errors.Join(fmt.Errorf("open spool %q: %w", path, err), f.f.Close())
 	}
 	st, err = f.load()
 	if errors.Is(err, ErrCorrupt) {

@@ -1,7 +1,7 @@
 // Package faultfs is a disk in memory that can be broken in every way a real
 // one breaks: power that goes at any operation and takes unsynced writes with
-// it, sector by sector; a write or an fsync that fails; a full disk; flipped
-// bits. Tests run the log, the journal and whole clusters on it.
+// it, sector by sector; a process that dies and leaves its page cache; a write or an
+// fsync that fails; a full disk; flipped bits. Tests run the log, the journal and whole clusters on it.
 //
 // What survives a loss of power is what POSIX promises and no more: a file's
 // bytes up to its last fsync, a name up to the last fsync of its directory
@@ -58,6 +58,7 @@ type Disk struct {
 	ops   int
 	off   bool
 	used  int64
+	boot  *int // the same for all processes between two losses of power
 }
 
 type inode struct {
@@ -78,7 +79,7 @@ type write struct {
 }
 
 // New returns an empty disk.
-func New() *Disk { return &Disk{names: map[string]*inode{}, disk: map[string]*inode{}} }
+func New() *Disk { return &Disk{names: map[string]*inode{}, disk: map[string]*inode{}, boot: new(int)} }
 
 // SetFault sets Fault while the disk is in use.
 func (d *Disk) SetFault(fault func(Op) error) {

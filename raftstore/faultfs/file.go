@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 )
@@ -204,6 +205,7 @@ func (f *File) Truncate(size int64) error {
 // lost though readers still see it, and the next sync does not know of it: that
 // is what Linux does.
 func (f *File) Sync() error {
+	runtime.Gosched() // a real sync takes time, in which other goroutines run
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if f.d.off {

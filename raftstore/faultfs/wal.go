@@ -121,27 +121,40 @@ func (f *walFile) Sync() error {
 }
 
 // Meta is raft-wal's small store of segments, Raft term and vote. Each change
-// is whole and on the disk when it returns, or fails and never was: the
-// promise of the database that it stands for.
+// is whole, and on the disk when it returns. As with the database that it stands for,
+// a change that failed can be read until the power goes.
 type Meta struct {
 	d *Disk
 
-	mu     sync.Mutex
+	mu      sync.Mutex
+	cached  metaContent // what readers see
+	durable metaContent
+	dirty   bool // the next sync writes cached; not after a sync that failed
+}
+
+type metaContent struct {
 	state  types.PersistentState
 	stable map[string][]byte
 }
 
-// NewMeta returns an empty store whose operations fail as d's do.
-func NewMeta(d *Disk) *Meta { return &Meta{d: d, stable: map[string][]byte{}} }
+func (c metaContent) clone() metaContent {
+	stable := map[string][]byte{}
+	for k, v := range c.stable {
+		stable[k] = slices.Clone(v)
+	}
+	return metaContent{clonePersistent(c.state), stable}
+}
 
-// On returns the store as it is, on the disk after a restart.
+// NewMeta returns an empty store whose operations fail as d's do.
+func NewMeta(d *Disk) *Meta { return &Meta{d: d, cached: metaContent{}.clone()} }
+
+// On returns the store as it is on the disk that Restart or Kill has returned.
 func (m *Meta) On(d *Disk) *Meta {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	next := NewMeta(d)
-	next.state = clonePersistent(m.state)
-	for k, v := range m.stable {
-		next.stable[k] = slices.Clone(v)
+	next := &Meta{d: d, cached: m.durable.clone(), durable: m.durable.clone()}
+	if d.boot == m.d.boot {
+		next.cached, next.dirty = m.cached.clone(), m.dirty
 	}
 	return next
 }
@@ -155,43 +168,49 @@ func clonePersistent(s types.PersistentState) types.PersistentState {
 func (m *Meta) Load(string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return clonePersistent(m.state), nil
+	return clonePersistent(m.cached.state), nil
 }
 
 func (m *Meta) change(what string, change func()) error {
 	m.d.mu.Lock()
 	defer m.d.mu.Unlock() // no crash comes between the success and the change
-	if err := m.d.begin("sync", "meta/"+what); err != nil {
-		return err
+	if m.d.off {
+		return ErrPower
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change()
-	return nil
+	err := m.d.begin("sync", "meta/"+what)
+	m.dirty = m.d.off
+	if err == nil {
+		m.durable = m.cached.clone()
+	}
+	return err
 }
 
 // CommitState implements types.MetaStore.
 func (m *Meta) CommitState(s types.PersistentState) error {
-	return m.change("segments", func() { m.state = clonePersistent(s) })
+	return m.change("segments", func() { m.cached.state = clonePersistent(s) })
 }
 
 // GetStable implements types.MetaStore.
 func (m *Meta) GetStable(key []byte) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.Clone(m.stable[string(key)]), nil
+	return slices.Clone(m.cached.stable[string(key)]), nil
 }
 
 // SetStable implements types.MetaStore.
 func (m *Meta) SetStable(key, value []byte) error {
-	return m.change(string(key), func() { m.stable[string(key)] = slices.Clone(value) })
+	return m.change(string(key), func() { m.cached.stable[string(key)] = slices.Clone(value) })
 }
 
 // FlipStable flips a bit of a stored value.
 func (m *Meta) FlipStable(key string, bit int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.stable[key][bit/8] ^= 1 << (bit % 8)
+	m.cached.stable[key][bit/8] ^= 1 << (bit % 8)
+	m.durable = m.cached.clone()
 }
 
 // Close implements io.Closer.

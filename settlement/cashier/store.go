@@ -11,10 +11,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 const (
@@ -28,8 +31,12 @@ const (
 
 // Store is the cashier's file. One process has it at a time.
 type Store struct {
-	db  *bbolt.DB
-	log *slog.Logger
+	path string
+	log  *slog.Logger
+
+	mu      sync.Mutex
+	db      *bbolt.DB
+	inDoubt bool // a write has failed since db was opened
 }
 
 // OpenStore opens or creates the store in a directory. It logs each change of an item.
@@ -37,18 +44,44 @@ func OpenStore(dir string, log *slog.Logger) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, "cashier.db")
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: 2 * time.Second})
-	if errors.Is(err, bolterrors.ErrTimeout) {
-		return nil, fmt.Errorf("another cashier has %s open", path)
-	} else if err != nil {
-		return nil, fmt.Errorf("open %s: %w", path, err)
+	s := &Store{path: filepath.Join(dir, "cashier.db"), log: log}
+	if err := s.open(); err != nil {
+		return nil, err
 	}
-	s := &Store{db, log}
 	if err := errors.Join(s.Pin("format", storeFormat), Sync(dir)); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+// open opens the file as it is on disk (rule P1). A payout that is recorded only in the page
+// cache would be sent, forgotten at the next power cut, and sent again.
+func (s *Store) open() error {
+	if err := pagecache.Purge(filepath.Dir(s.path), filepath.Base(s.path)); err != nil {
+		return fmt.Errorf("open %s: %w", s.path, err)
+	}
+	db, err := bbolt.Open(s.path, 0o600, &bbolt.Options{Timeout: 2 * time.Second})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return fmt.Errorf("another cashier has %s open", s.path)
+	} else if err != nil {
+		return fmt.Errorf("open %s: %w", s.path, err)
+	}
+	s.db, s.inDoubt = db, false
+	return nil
+}
+
+// begin starts a transaction; s.mu is held. After a failed sync, bbolt would show the
+// change that failed, so the file is opened again.
+func (s *Store) begin() (*bbolt.Tx, error) {
+	if s.inDoubt {
+		if err := s.db.Close(); err != nil {
+			return nil, err
+		}
+		if err := s.open(); err != nil {
+			return nil, err
+		}
+	}
+	return s.db.Begin(true)
 }
 
 // Sync makes a file, or a directory's list of names, survive a loss of power.
@@ -61,7 +94,12 @@ func Sync(path string) error {
 }
 
 // Close releases the file.
-func (s *Store) Close() error { return s.db.Close() }
+func (s *Store) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inDoubt = false // nothing opens it again
+	return s.db.Close()
+}
 
 // Pin remembers a value on which the stored items depend, and from then on refuses any other.
 func (s *Store) Pin(what, value string) error {
@@ -69,7 +107,7 @@ func (s *Store) Pin(what, value string) error {
 		if old, ok := pins.Get(tx, what); !ok {
 			pins.Put(tx, what, value)
 		} else if old != value {
-			tx.Fail(fmt.Errorf("%s is for the %s %s, not %s", s.db.Path(), what, old, value))
+			tx.Fail(fmt.Errorf("%s is for the %s %s, not %s", s.path, what, old, value))
 		}
 	})
 }
@@ -84,7 +122,9 @@ type Tx struct {
 
 // Do runs fn alone on the store. If it returns nil, fn's changes are on disk.
 func (s *Store) Do(fn func(*Tx)) error {
-	bolt, err := s.db.Begin(true)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	bolt, err := s.begin()
 	if err != nil {
 		return err
 	}
@@ -95,7 +135,8 @@ func (s *Store) Do(fn func(*Tx)) error {
 		return tx.err
 	}
 	if err := bolt.Commit(); err != nil {
-		return fmt.Errorf("write %s: %w", s.db.Path(), err)
+		s.inDoubt = true
+		return fmt.Errorf("write %s: %w", s.path, err)
 	}
 	for _, it := range tx.changed {
 		log := s.log.With("id", it.ID, "account", it.Account, "amount", it.Value())

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"github.com/joulecloud/joule/internal/pagecache"
 )
 
 // FS is the file system under a journal: the machine's, or in tests one that
@@ -55,6 +57,8 @@ type Reader interface {
 var OS FS = osFS{}
 
 type osFS struct{}
+
+var _ pagecache.Purger = osFS{}
 
 func (osFS) MkdirAll(dir string) error { return os.MkdirAll(dir, 0o700) }
 
@@ -109,6 +113,9 @@ func (osFS) SyncDir(dir string) error {
 	}
 	return errors.Join(d.Sync(), d.Close())
 }
+
+// Purge implements pagecache.Purger.
+func (osFS) Purge(dir string, names ...string) error { return pagecache.Purge(dir, names...) }
 
 func (osFS) Lock(path string) (io.Closer, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)

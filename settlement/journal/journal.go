@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/joulecloud/joule/internal/pagecache"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -98,6 +99,9 @@ func OpenWith(dir string, o Options) (_ *Journal, err error) {
 	if j.lock, err = fs.Lock(filepath.Join(dir, "LOCK")); err != nil {
 		return nil, fmt.Errorf("lock journal: %w", err)
 	}
+	if err := purgeTail(fs, dir); err != nil {
+		return nil, err
+	}
 	if err := j.load(); err != nil {
 		return nil, err
 	}
@@ -118,6 +122,20 @@ func OpenWith(dir string, o Options) (_ *Journal, err error) {
 	defer j.mu.Unlock()
 	j.group()
 	return j, nil
+}
+
+// purgeTail makes the last segment read as it is on disk (rule P1). Otherwise the replay would skip
+// blocks that a failed sync has lost, and a snapshot would let the log forget them. Every other
+// segment was synced before the next was created.
+func purgeTail(fs FS, dir string) error {
+	segs, err := segments(fs, dir)
+	if err != nil {
+		return err
+	}
+	if len(segs) == 0 {
+		return pagecache.PurgeIn(fs, dir)
+	}
+	return pagecache.PurgeIn(fs, dir, filepath.Base(segs[len(segs)-1].path))
 }
 
 // openTail opens the last segment for appending, unless it is packed, as after Adopt.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"iter"
+	"path/filepath"
 	"runtime/debug"
 	"syscall"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
 
+	"github.com/joulecloud/joule/internal/pagecache"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -51,6 +53,9 @@ type position struct {
 type file struct{ db *bbolt.DB }
 
 func openFile(path string) (*file, error) {
+	if err := pagecache.Purge(filepath.Dir(path), filepath.Base(path)); err != nil {
+		return nil, fmt.Errorf("open the index of reports: %w", err)
+	}
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType})
 	if _, ofSystem := errors.AsType[syscall.Errno](err); ofSystem || errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, fmt.Errorf("open the index of reports: %w", err)

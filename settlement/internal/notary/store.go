@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"iter"
 	"math"
+	"path/filepath"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	bolterrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/joulecloud/joule/internal/pagecache"
 	"github.com/joulecloud/joule/internal/receipt"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/internal/seal"
@@ -64,6 +66,9 @@ func guard(fn func() error) (err error) {
 type store struct{ db *bbolt.DB }
 
 func openStore(path string) (*store, error) {
+	if err := pagecache.Purge(filepath.Dir(path), filepath.Base(path)); err != nil {
+		return nil, fmt.Errorf("open the index of receipts: %w", err)
+	}
 	s := &store{}
 	err := guard(func() (err error) {
 		s.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType})

@@ -1,0 +1,63 @@
+package raftstore
+
+import (
+	"io"
+
+	"github.com/hashicorp/raft"
+)
+
+// A call can arrive late or twice, and a leader whose answers were lost sends what its follower
+// already has. The library (v1.7.3 and v1.8.0) takes such calls for news. The rule here is that a
+// call never takes a follower back, and never commits more than it has checked (rule P2).
+
+// safeAppend returns a copy of a call that the library can't misread. It copies because
+// in-memory transports share the call.
+func (in *inbound) safeAppend(call *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	safe := *call
+	// The library commits up to the end of its own log, which may be an old leader's.
+	checked := call.PrevLogEntry + uint64(len(call.Entries))
+	safe.LeaderCommitIndex = min(call.LeaderCommitIndex, checked)
+
+	// It refuses a call that begins inside its snapshot, where the log may be gone. Committed
+	// entries are the same everywhere, so the call can begin at the snapshot's end instead.
+	index, term := in.covered.end()
+	if call.PrevLogEntry < index && index <= call.LeaderCommitIndex {
+		known := min(index, checked) - call.PrevLogEntry
+		safe.PrevLogEntry, safe.PrevLogTerm, safe.Entries = index, term, call.Entries[known:]
+	}
+	return &safe
+}
+
+// answerKnownSnapshot confirms a snapshot whose last entry this server has already, and reports
+// whether it has answered the call. The library would install it: it would drop the log behind
+// the snapshot, and go back to the snapshot's state and list of servers.
+func (in *inbound) answerKnownSnapshot(call raft.RPC, snapshot *raft.InstallSnapshotRequest, down <-chan struct{}) bool {
+	// An append without entries has the main loop check the Raft term and the log, after all earlier calls.
+	probe := &raft.AppendEntriesRequest{RPCHeader: snapshot.RPCHeader, Term: snapshot.Term, Leader: snapshot.Leader,
+		PrevLogEntry: snapshot.LastLogIndex, PrevLogTerm: snapshot.LastLogTerm}
+	answers := make(chan raft.RPCResponse, 1)
+	in.deliver(raft.RPC{Command: probe, RespChan: answers}, down)
+	var answer raft.RPCResponse
+	select {
+	case answer = <-answers:
+	case <-down:
+		return true
+	}
+	probed, ok := answer.Response.(*raft.AppendEntriesResponse)
+	if !ok {
+		go skipSnapshot(call, nil, answer.Error)
+		return true
+	}
+	known := probed.Success || in.covered.reaches(snapshot.LastLogIndex, snapshot.LastLogTerm)
+	if !known || probed.Term != snapshot.Term {
+		return false
+	}
+	go skipSnapshot(call, &raft.InstallSnapshotResponse{RPCHeader: probed.RPCHeader, Term: probed.Term, Success: true}, nil)
+	return true
+}
+
+// skipSnapshot answers a call after reading its snapshot, which stands before the connection's next call.
+func skipSnapshot(call raft.RPC, response any, err error) {
+	_, _ = io.Copy(io.Discard, call.Reader) // if the connection is broken, so is the answer's way
+	call.Respond(response, err)
+}
