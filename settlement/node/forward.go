@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
 )
@@ -53,8 +52,12 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 	ctx, cancel := context.WithTimeoutCause(ctx, carryTimeout, errNoLeader)
 	defer cancel()
 	var results []ledger.Result
+	var unknown error // of the last attempt that may have reached a log
 	err := n.retry(ctx, func() (err error) {
 		results, err = n.carryOnce(ctx, envs)
+		if err != nil && !notProposed(err) {
+			unknown = err
+		}
 		return err
 	}, func(err error) bool {
 		var notLeader *NotLeaderError
@@ -67,7 +70,11 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 		}
 		return repeatable(envs)
 	})
-	return results, unknownOutcome(err)
+	if err == nil || unknown == nil {
+		return results, err
+	}
+	// A later attempt's refusal says nothing about that one (rule P4).
+	return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, unknown)
 }
 
 // ErrUnknownOutcome is returned by Submit when the commands may or may not have
@@ -85,17 +92,10 @@ const Commands = uint32(ledger.KindLast)
 // would stop. Nothing has happened.
 var ErrOldServer = errors.New("this needs every server of the cluster to be of the new version")
 
-// unknownOutcome tells the errors after which nothing has happened from those
-// after which nothing is known.
-func unknownOutcome(err error) error {
+// notProposed reports whether an attempt's error proves that nothing has happened.
+func notProposed(err error) bool {
 	var notLeader *NotLeaderError
-	switch {
-	case err == nil, errors.As(err, &notLeader), errors.Is(err, ErrFailed), errors.Is(err, ErrShutdown), errors.Is(err, ErrRestoring),
-		errors.Is(err, context.Canceled), errors.Is(err, wire.ErrUnknownVersion), errors.Is(err, raftstore.ErrBusy),
-		errors.Is(err, ErrNotUnderstood):
-		return err
-	}
-	return fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
+	return errors.As(err, &notLeader) || errors.Is(err, ErrBusy) || errors.Is(err, ErrRestoring) || errors.Is(err, ErrNotUnderstood)
 }
 
 func (n *Node) carryOnce(ctx context.Context, envs []ledger.Envelope) ([]ledger.Result, error) {

@@ -1,0 +1,79 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/joulecloud/joule/internal/virtualtime"
+	"github.com/joulecloud/joule/raftstore"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+// scriptedLeader answers forwarded commands with one error after another, and repeats the last.
+type scriptedLeader struct {
+	olderPeers
+	answers []error
+}
+
+func (l *scriptedLeader) Propose(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+	err := l.answers[0]
+	if len(l.answers) > 1 {
+		l.answers = l.answers[1:]
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		<-ctx.Done()
+	}
+	return nil, err
+}
+
+// openFollower returns a node that has heard from a leader.
+func openFollower(t *testing.T, leader Peers) *Node {
+	addr, own := raft.NewInmemTransport("a")
+	_, other := raft.NewInmemTransport("b")
+	other.Connect(addr, own)
+	rc := raftstore.Default()
+	rc.ID, rc.Transport, rc.Bootstrap = "a", own, []raftstore.Peer{{ID: "a", Addr: "a"}, {ID: "b", Addr: "b"}}
+	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = time.Hour, time.Hour, time.Hour
+	rc.Fatal = func(err error) { t.Error(err) }
+	n, err := Open(Config{Raft: rc, DataDir: t.TempDir(), Peers: leader}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Close() })
+	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("b"), Addr: []byte("b")}
+	if err := other.AppendEntries("a", addr, &raft.AppendEntriesRequest{RPCHeader: header, Term: 2}, &raft.AppendEntriesResponse{}); err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func TestP4_AnUnknownOutcomeStaysUnknown(t *testing.T) {
+	lost := errors.New("the connection broke")
+	for name, c := range map[string]struct {
+		answers []error
+		unknown bool
+	}{
+		"nobody leads":               {[]error{&NotLeaderError{}}, false},
+		"the queue is full":          {[]error{ErrBusy}, false},
+		"lost, then nobody leads":    {[]error{lost, &NotLeaderError{}}, true},
+		"lost, then a full queue":    {[]error{lost, ErrBusy}, true},
+		"lost, then an older leader": {[]error{lost, ErrNotUnderstood}, true},
+		"lost, then a restore":       {[]error{lost, ErrRestoring}, true},
+		"the leader never answers":   {[]error{context.DeadlineExceeded}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				n := openFollower(t, &scriptedLeader{answers: c.answers})
+				_, err := n.Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
+				if errors.Is(err, ErrUnknownOutcome) != c.unknown || notProposed(err) == c.unknown {
+					t.Errorf("got %v; want an unknown outcome: %t", err, c.unknown)
+				}
+			})
+		})
+	}
+}
