@@ -24,7 +24,7 @@ export other_packages='cli internal jobs tools'
 	suite computing-race 330 $computing settlement/internal/volumes
 }
 
-suite ledger-simulations 60 settlement/{ledger,journal,node,cluster,audit,wire} raftstore tools/sim
+suite ledger-simulations 120 settlement/{ledger,journal,node,cluster,audit,wire} raftstore tools/{sim,simreplay}
 its_tests tools/sim '*'
 
 suite pool-simulations 220 settlement/leader/{failover,capacity,silence} settlement/witness driver/{standby,session} driver/hostd/{member,terms}.go tools/{pooltorture,wan,wandemo}

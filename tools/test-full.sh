@@ -136,7 +136,7 @@ part_computing() {
 	if has_turn ledger-simulations; then
 		step '30 s' soak DAYS=3
 		step '10 s' soak DAYS=70 LEASES=50
-		step '1 minute' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=160 SIM_TIME=0s
+		step '2 minutes' sim SIM_SEED="$JOULE_TEST_SEED" SIM_RUNS=200 SIM_TIME=0s
 	fi
 	if has_turn pool-simulations; then
 		step '10 s' sim-failover HOSTS=18 MINUTES=2 SEED="$JOULE_TEST_SEED"

@@ -73,6 +73,12 @@ func (c *cluster) check(h *history) {
 			}
 		}
 	}
+	for _, key := range h.denied {
+		if d, ok := byKey[key]; ok {
+			c.tb.Errorf("key %q: its client was told that nothing had happened, but block %d has it", key, d.block)
+		}
+	}
+	c.counts["commands denied"] = len(h.denied)
 	refused := map[ledger.LeaseID]uint64{}
 	for _, b := range blocks {
 		for i := range b.Entries {

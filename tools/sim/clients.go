@@ -3,12 +3,14 @@ package sim
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"reflect"
 	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -46,7 +48,9 @@ func (cl *client) send(ctx context.Context, env ledger.Envelope) (ledger.Result,
 				if res, ok := cl.try(ctx, env); ok {
 					mu.Lock()
 					defer mu.Unlock()
-					if o.acked != 0 && env.Key != "" && !reflect.DeepEqual(res, o.result) {
+					// A refusal leaves the key unused, so the other attempt may get another answer.
+					accepted := res.Code == ledger.CodeOK && o.result.Code == ledger.CodeOK
+					if o.acked != 0 && env.Key != "" && accepted && !reflect.DeepEqual(res, o.result) {
 						cl.c.tb.Errorf("%s: key %q was answered %+v and %+v", cl.name, env.Key, o.result, res)
 					}
 					cl.h.ack(o, res)
@@ -155,7 +159,25 @@ func (cl *client) banker(ctx context.Context) {
 	}
 }
 
-// reader makes linearizable reads of whichever server says that it leads.
+// believer sends each deposit once, and believes a server that says that nothing has happened.
+func (cl *client) believer(ctx context.Context) {
+	for cl.c.pause(ctx, 0, 2*time.Second) {
+		s := cl.c.anyServer()
+		n, life := s.live()
+		if n == nil {
+			continue
+		}
+		key := cl.key()
+		_, err := n.Submit(ctx, ledger.Envelope{Key: key, Command: &ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1, Ref: key}})
+		_, notLeader := errors.AsType[*node.NotLeaderError](err)
+		_, now := s.live()
+		if now == life && (notLeader || errors.Is(err, node.ErrBusy)) {
+			cl.h.deny(key)
+		}
+	}
+}
+
+// reader makes consistent reads of any server.
 func (cl *client) reader(ctx context.Context) {
 	for cl.c.pause(ctx, 0, 300*time.Millisecond) {
 		s := cl.c.servers[cl.c.rng.n(len(cl.c.servers))]

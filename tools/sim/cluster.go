@@ -36,8 +36,8 @@ type cluster struct {
 
 	tune func(*server, *node.Config) // before each start; may be nil
 
-	replacing atomic.Bool    // one disk is lost at a time
-	joining   sync.WaitGroup // for who lost it to have its vote again
+	replacing atomic.Bool    // one server is replaced or removed at a time
+	joining   sync.WaitGroup // for that server to have its vote again
 
 	mu     sync.Mutex
 	counts map[string]int // what happened, for the report
@@ -60,7 +60,7 @@ func (d *dice) between(low, high time.Duration) time.Duration {
 }
 
 func newCluster(tb testing.TB, seed uint64, servers int, log *slog.Logger) *cluster {
-	c := &cluster{tb: tb, rng: &dice{r: rand.New(rand.NewPCG(seed, 1))}, net: newNetwork(rand.New(rand.NewPCG(seed, 2))), log: log,
+	c := &cluster{tb: tb, rng: &dice{r: rand.New(rand.NewPCG(seed, 1))}, net: newNetwork(rand.New(rand.NewPCG(seed, 2)), newAcks(tb)), log: log,
 		dir: tb.TempDir(), failed: make(chan *server, 64), counts: map[string]int{}}
 	for i := range servers {
 		id := fmt.Sprint("s", i+1)
@@ -98,7 +98,7 @@ type server struct {
 	life     int      // counts starts and crashes
 	flipped  *flipped // a bit that is not as it was written
 	refusals []error  // of the last starts
-	behind   bool     // its journal ends before its snapshot
+	doomed   bool     // its power goes right after its next process has promised something
 	hurt     bool     // a bit of its journal was flipped once
 	ran      bool     // its last start went well
 
@@ -125,14 +125,19 @@ func (s *server) start() bool {
 		s.ran = false
 		s.c.net.newLife(raft.ServerAddress(s.id))
 	}
-	s.end = s.c.net.attach(raft.ServerID(s.raftID()), raft.ServerAddress(s.id))
+	answered := func() {}
+	if s.doomed {
+		answered = func() { s.stopped(disk, false) }
+	}
+	s.doomed = false
+	s.end = s.c.net.attach(raft.ServerID(s.raftID()), raft.ServerAddress(s.id), answered)
 	mark, err := openMark(disk)
 	var snaps *raftstore.Snapshots
 	if err == nil {
 		snaps, err = openSnapshots(disk, s.c.log)
 	}
 	if err != nil { // broken, as everything is then
-		s.down(faultfs.KeptSome)
+		s.down(s.afterFailure())
 		s.mu.Unlock()
 		return false
 	}
@@ -149,7 +154,7 @@ func (s *server) start() bool {
 		s.died(life, err)
 		runtime.Goexit()
 	}
-	cfg := node.Config{Raft: rc, DataDir: filepath.Join(s.c.dir, fmt.Sprintf("%s-%d", s.id, life)), JournalFS: journalFS{disk},
+	cfg := node.Config{Raft: rc, DataDir: filepath.Join(s.c.dir, fmt.Sprintf("%s-%d", s.id, life)), JournalFS: journalFS{disk}, Peers: peers{s, s.end},
 		WallClock:   func() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) },
 		VerifyAfter: -1} // the simulation looks for flipped bits itself
 	if s.c.tune != nil {
@@ -166,17 +171,15 @@ func (s *server) start() bool {
 	}()
 	<-opened
 	if err != nil {
-		s.crash(faultfs.KeptSome)
 		s.mu.Lock()
 		defer s.mu.Unlock()
+		s.down(s.afterFailure())
 		s.refusals = append(s.refusals[max(0, len(s.refusals)-2):], err)
 		switch {
-		case broken(err) || errors.Is(err, errGone):
+		case broken(err) || errors.Is(err, errGone) || errors.Is(err, errNoBlocks):
 		case s.flipped != nil && damaged(err):
 			s.c.count("flips found")
 			s.unflip()
-		case journalBehind(err):
-			s.fellBehind(err)
 		default:
 			s.c.tb.Errorf("%s: start: %v\n%s", s.id, err, s.describe())
 		}
@@ -188,6 +191,7 @@ func (s *server) start() bool {
 		s.c.reap(n)
 		return false
 	}
+	s.c.net.acks.started(rc.ID, n.Store().Stats())
 	s.node = n
 	s.ran = true
 	return true
@@ -221,23 +225,6 @@ func damaged(err error) bool {
 	return errors.Is(err, raftstore.ErrDamaged) || errors.As(err, &corrupt)
 }
 
-// journalBehind reports whether a server got a snapshot of what its journal
-// doesn't have.
-func journalBehind(err error) bool {
-	return strings.Contains(err.Error(), "copy journal/*.jl")
-}
-
-// fellBehind takes note of a snapshot of what the server's journal doesn't have.
-// It may have got that from another server, but can't have made it, unless a
-// flipped bit was taken for the journal's torn end.
-func (s *server) fellBehind(err error) {
-	s.c.count("journals behind a snapshot")
-	s.behind = true
-	if !s.hurt && !s.c.net.wasGiven(raft.ServerAddress(s.id)) {
-		s.c.tb.Errorf("%s: its own snapshot has more than its journal: %v\n%s", s.id, err, s.describe())
-	}
-}
-
 // died takes note of a process that ended by a fatal error.
 func (s *server) died(life int, err error) {
 	s.mu.Lock()
@@ -250,57 +237,80 @@ func (s *server) died(life int, err error) {
 		s.c.count("fatal disk faults")
 	case s.flipped != nil && damaged(err):
 		s.c.count("flips found")
-	case journalBehind(err):
-		s.fellBehind(err)
+	case errors.Is(err, errNoBlocks):
 	default:
 		s.c.tb.Errorf("%s: fatal: %v", s.id, err)
 	}
 	found := damaged(err)
-	s.fail()
+	s.fail(s.afterFailure())
 	if found {
 		s.unflip()
 	}
 }
 
-// powerLost ends the process on a disk whose power went. It may have lived with
-// the error, as of a snapshot, and an idle one would not meet another.
-func (s *server) powerLost(disk *faultfs.Disk) {
+// stopped ends the process that uses a disk, alone or with the power. It may have lived with
+// the disk's error, as of a snapshot, and an idle one would not meet another.
+func (s *server) stopped(disk *faultfs.Disk, processAlone bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.disk == disk {
-		s.c.count("fatal disk faults")
-		s.fail()
+	if s.disk != disk {
+		return
 	}
+	if processAlone {
+		s.fail(s.afterKill())
+		return
+	}
+	s.fail(s.afterPowerCut(faultfs.Kept(s.c.rng.n(2))))
 }
 
 // fail ends the process and has the server started again; s.mu is held.
-func (s *server) fail() {
-	s.down(faultfs.KeptSome)
+func (s *server) fail(next *faultfs.Disk) {
+	s.down(next)
 	select {
 	case s.c.failed <- s:
 	default:
 	}
 }
 
-// crash ends a server's process, or its power, at this instant.
+// crash cuts a server's power at this instant.
 func (s *server) crash(kept faultfs.Kept) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.down(kept)
+	s.down(s.afterPowerCut(kept))
 }
 
-func (s *server) down(kept faultfs.Kept) {
-	s.life++
-	if s.end != nil {
-		s.end.Close()
+// afterFailure returns the disk after a process has failed: most often the machine lives on. s.mu is held.
+func (s *server) afterFailure() *faultfs.Disk {
+	if s.c.rng.n(4) == 0 {
+		return s.afterPowerCut(faultfs.KeptSome)
 	}
+	return s.afterKill()
+}
+
+// afterKill returns the disk with the page cache that the process has left; s.mu is held.
+func (s *server) afterKill() *faultfs.Disk {
+	s.c.count("ends of a process alone")
+	return s.disk.Kill()
+}
+
+// afterPowerCut returns the disk as it is after a reboot; s.mu is held.
+func (s *server) afterPowerCut(kept faultfs.Kept) *faultfs.Disk {
+	s.c.count("power cuts")
 	s.c.rng.mu.Lock()
 	next := s.disk.Restart(s.c.rng.r, kept)
 	s.c.rng.mu.Unlock()
-	// With an exact mark, the next start reports any log entry that was written and is gone. Clients notice
-	// such a loss only if other faults coincide with it.
+	// With an exact mark, the next start reports any log entry that was written and is gone.
 	if mark := s.disk.Content(markPath); mark != nil && s.c.rng.n(2) == 0 {
 		next.SetContent(markPath, mark)
+	}
+	return next
+}
+
+// down ends the process, and gives the server the disk that the next one finds; s.mu is held.
+func (s *server) down(next *faultfs.Disk) {
+	s.life++
+	if s.end != nil {
+		s.end.Close()
 	}
 	s.meta = s.meta.On(next)
 	s.disk = next
@@ -327,19 +337,11 @@ func (c *cluster) reap(n *node.Node) {
 	})
 }
 
-// bringUp starts a server until it runs, and does an operator's part: a server
-// whose journal is behind its snapshot gets another's.
+// bringUp starts a server until it runs.
 func (s *server) bringUp() {
 	s.starting <- struct{}{}
 	defer func() { <-s.starting }()
 	for range 20 {
-		s.mu.Lock()
-		behind := s.behind && s.node == nil
-		s.behind = false
-		s.mu.Unlock()
-		if behind {
-			s.copyJournal()
-		}
 		if s.start() {
 			return
 		}
@@ -348,7 +350,7 @@ func (s *server) bringUp() {
 	s.c.tb.Errorf("%s: can't be brought up: %v", s.id, s.refusals)
 }
 
-// copyJournal puts the longest other journal in place of a server's own.
+// copyJournal gives a new server the longest other journal, as it would fetch one before it joins.
 func (s *server) copyJournal() {
 	var best map[string][]byte
 	size, hurt := 0, false

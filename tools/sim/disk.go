@@ -40,6 +40,11 @@ func (f journalFS) Remove(path string) error                 { return f.d.Remove
 func (f journalFS) Rename(from, to string) error             { return f.d.Rename(at(from), at(to)) }
 func (f journalFS) SyncDir(string) error                     { return f.d.SyncDir(journalDir) }
 
+// Purge implements pagecache.Purger.
+func (f journalFS) Purge(_ string, names ...string) error {
+	return f.d.VFS().Purge(journalDir, names...)
+}
+
 func (f journalFS) ReadFile(path string) ([]byte, error) {
 	file, err := f.d.Open(at(path))
 	if err != nil {

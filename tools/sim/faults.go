@@ -12,54 +12,126 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/raftstore/faultfs"
+	"github.com/joulecloud/joule/settlement/node"
 )
 
-// torment breaks things until ctx ends, then mends everything.
+// torment breaks things until ctx ends, then mends everything. Each run has its own mix of faults,
+// because some bugs need many of one kind in a row, and others a calm cluster.
 func (c *cluster) torment(ctx context.Context) {
-	for c.pause(ctx, 200*time.Millisecond, 4*time.Second) {
-		switch c.rng.n(14) {
-		case 0, 1:
-			c.partition()
-		case 2, 3:
-			c.net.heal()
-		case 4:
-			c.count("bad weather")
-			c.net.setWeather(weather{drop: float64(c.rng.n(30)) / 100, repeat: float64(c.rng.n(30)) / 100,
-				delay: c.rng.between(time.Millisecond, 700*time.Millisecond), late: 10 * time.Second})
-		case 5, 6:
-			s := c.servers[c.rng.n(len(c.servers))]
-			c.count("crashes")
-			s.crash(faultfs.Kept(c.rng.n(3)))
-			if c.pause(ctx, 0, 8*time.Second) {
-				s.bringUp()
-			}
-		case 7:
-			c.count("crashes of all")
-			for _, s := range c.servers {
-				s.crash(faultfs.Kept(c.rng.n(3)))
-			}
-			c.bringUpAll(2 * time.Second)
-		case 8, 9:
-			c.breakDisk(c.servers[c.rng.n(len(c.servers))])
-		case 10:
-			if n, _ := c.servers[c.rng.n(len(c.servers))].live(); n != nil {
-				c.count("snapshots")
-				sctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-				n.Store().TakeSnapshot(sctx)
-				cancel()
-			}
-		case 11:
-			c.flip()
-		case 12:
-			if !c.steady {
-				c.stepClock()
-			}
-		case 13:
-			c.replaceDisk(ctx)
+	faults := []func(){
+		c.partition, c.partition, c.worsenWeather, c.breakDisk, c.breakDisk, c.interruptWrite, c.interruptWrite,
+		c.flip, c.stepClock, c.isolateLeader,
+		func() { c.crashOne(ctx) },
+		func() { c.crashAll() },
+		func() { c.takeSnapshot(ctx) },
+		func() { c.handOver(ctx) },
+		func() { c.replaceDisk(ctx) },
+		func() { c.removeAndReadd(ctx) },
+	}
+	mix := []func(){c.net.heal, c.net.heal, c.net.heal}
+	for _, fault := range faults {
+		for range []int{0, 1, 1, 3}[c.rng.n(4)] {
+			mix = append(mix, fault)
 		}
 	}
+	for c.pause(ctx, 200*time.Millisecond, 4*time.Second) {
+		mix[c.rng.n(len(mix))]()
+	}
 	c.mend()
+}
+
+func (c *cluster) anyServer() *server { return c.servers[c.rng.n(len(c.servers))] }
+
+// leading returns a server that takes itself for the leader, and its node; nil if none does.
+func (c *cluster) leading() (*server, *node.Node) {
+	for _, s := range c.servers {
+		if n, _ := s.live(); n != nil && n.Store().IsLeader() {
+			return s, n
+		}
+	}
+	return nil, nil
+}
+
+func (c *cluster) worsenWeather() {
+	c.count("bad weather")
+	c.net.setWeather(weather{drop: float64(c.rng.n(30)) / 100, repeat: float64(c.rng.n(30)) / 100,
+		delay: c.rng.between(time.Millisecond, 700*time.Millisecond), late: 10 * time.Second})
+}
+
+// crashOne kills a server's process or cuts its power, and leaves it down for a while.
+func (c *cluster) crashOne(ctx context.Context) {
+	s := c.anyServer()
+	s.mu.Lock()
+	if c.rng.n(2) == 0 {
+		s.down(s.afterKill())
+	} else {
+		s.down(s.afterPowerCut(faultfs.Kept(c.rng.n(3))))
+	}
+	s.mu.Unlock()
+	if c.pause(ctx, 0, 20*time.Second) {
+		s.bringUp()
+	}
+}
+
+func (c *cluster) crashAll() {
+	c.count("crashes of all")
+	for _, s := range c.servers {
+		s.crash(faultfs.Kept(c.rng.n(3)))
+	}
+	c.bringUpAll(2 * time.Second)
+}
+
+func (c *cluster) takeSnapshot(ctx context.Context) {
+	n, _ := c.anyServer().live()
+	if n == nil {
+		return
+	}
+	c.count("snapshots")
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	_ = n.Store().TakeSnapshot(ctx) // the disk may be broken
+}
+
+// handOver has the leader ask another voter to start an election, as it does when its disk stalls.
+// In half of the cases the leader hears nothing of that election, and goes on leading for a while.
+func (c *cluster) handOver(ctx context.Context) {
+	s, n := c.leading()
+	if n == nil {
+		return
+	}
+	members := n.Store().Peers()
+	to := members[c.rng.n(len(members))]
+	if to.Nonvoter || to.ID == n.Store().ID() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if n.Store().HandOver(ctx, to) != nil {
+		return
+	}
+	c.count("hand-overs")
+	if c.rng.n(2) == 0 {
+		c.isolate(s, members)
+	}
+}
+
+func (c *cluster) isolateLeader() {
+	if s, n := c.leading(); n != nil {
+		c.isolate(s, n.Store().Peers())
+	}
+}
+
+// isolate cuts a server off from the voters. A non-voter still answers it.
+func (c *cluster) isolate(s *server, members []raftstore.Peer) {
+	c.count("leaders isolated")
+	for _, p := range members {
+		if !p.Nonvoter {
+			c.net.setCut(raft.ServerAddress(s.id), raft.ServerAddress(p.Addr))
+			c.net.setCut(raft.ServerAddress(p.Addr), raft.ServerAddress(s.id))
+		}
+	}
 }
 
 // mend ends every fault and brings every server up.
@@ -69,6 +141,7 @@ func (c *cluster) mend() {
 		s.mu.Lock()
 		disk := s.disk
 		s.unflip()
+		s.doomed = false
 		s.mu.Unlock()
 		disk.SetFault(nil)
 	}
@@ -106,13 +179,18 @@ func wait(done <-chan struct{}, d time.Duration) bool {
 	}
 }
 
-// supervise starts servers again that ended by themselves.
+// supervise starts servers again that ended by themselves, often at once.
 func (c *cluster) supervise(ctx context.Context) {
+	var starts sync.WaitGroup
+	defer starts.Wait()
 	for {
 		select {
 		case s := <-c.failed:
-			time.Sleep(c.rng.between(0, 3*time.Second))
-			s.bringUp()
+			delay := c.rng.between(0, []time.Duration{10 * time.Millisecond, 3 * time.Second}[c.rng.n(2)])
+			starts.Go(func() {
+				time.Sleep(delay)
+				s.bringUp()
+			})
 		case <-ctx.Done():
 			return
 		}
@@ -121,6 +199,9 @@ func (c *cluster) supervise(ctx context.Context) {
 
 // stepClock sets a server's clock: to the time, or up to an hour off it.
 func (c *cluster) stepClock() {
+	if c.steady {
+		return
+	}
 	s := c.servers[c.rng.n(len(c.servers))]
 	skew := []time.Duration{0, time.Second, time.Minute, time.Hour}[c.rng.n(4)]
 	if c.rng.n(2) == 0 {
@@ -149,25 +230,43 @@ func (c *cluster) partition() {
 	c.count("partitions")
 }
 
-// breakDisk makes one of a server's next writes or fsyncs fail, or its power go
-// at one.
-func (c *cluster) breakDisk(s *server) {
+// breakDisk makes one of a server's next writes or fsyncs fail. At that moment its process may be
+// killed instead, or its power may go.
+func (c *cluster) breakDisk() {
+	kind := []string{"sync", "write", ""}[c.rng.n(3)]
+	err := []error{faultfs.ErrIO, faultfs.ErrFull, faultfs.ErrPower}[c.rng.n(3)]
+	c.anyServer().failAt(kind, "", 1+c.rng.n(40), err, c.rng.n(2) == 0)
+}
+
+// interruptWrite ends a process between a write and its sync, or fails that sync. The power then
+// goes as soon as the next process has promised something, before a later sync can hide a loss.
+func (c *cluster) interruptWrite() {
+	s := c.anyServer()
+	store := []string{logDir, journalDir, snapDir, "meta/"}[c.rng.n(4)]
+	err := []error{faultfs.ErrIO, faultfs.ErrPower}[c.rng.n(2)]
+	s.mu.Lock()
+	s.doomed = c.rng.n(2) == 0
+	s.mu.Unlock()
+	s.failAt("sync", store, 1+c.rng.n(6), err, true)
+}
+
+// failAt fails the nth next operation of a kind below a path. ErrPower stops the disk, and with it
+// the process alone or the whole machine.
+func (s *server) failAt(kind, path string, nth int, err error, processAlone bool) {
 	s.mu.Lock()
 	disk := s.disk
 	s.mu.Unlock()
-	left := c.rng.n(40)
-	err := []error{faultfs.ErrIO, faultfs.ErrFull, faultfs.ErrPower}[c.rng.n(3)]
-	kind := []string{"sync", "write", ""}[c.rng.n(3)]
-	c.count("disk faults set")
+	s.c.count("disk faults set")
 	disk.SetFault(func(op faultfs.Op) error {
-		if !strings.HasPrefix(op.Kind, kind) {
+		if !strings.HasPrefix(op.Kind, kind) || !strings.HasPrefix(op.Path, path) {
 			return nil
 		}
-		if left--; left != 0 {
+		nth--
+		if nth != 0 {
 			return nil
 		}
 		if errors.Is(err, faultfs.ErrPower) {
-			go s.powerLost(disk) // which needs the disk, too
+			go s.stopped(disk, processAlone) // which needs the disk, too
 		}
 		return err
 	})

@@ -14,6 +14,8 @@ type history struct {
 	mu    sync.Mutex
 	ops   []*op
 	reads []*read
+
+	denied []string // keys of commands that were answered with "nothing has happened", and given up
 }
 
 // op is one command of a client.
@@ -46,6 +48,12 @@ func (h *history) ack(o *op, res ledger.Result) {
 	if o.acked == 0 {
 		o.acked, o.result = h.clock.Add(1), res
 	}
+}
+
+func (h *history) deny(key string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.denied = append(h.denied, key)
 }
 
 func (h *history) addRead(r *read) {

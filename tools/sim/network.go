@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -12,6 +13,8 @@ import (
 
 // callTimeout is how long a caller waits for an answer that doesn't come.
 const callTimeout = 2 * time.Second
+
+const fnvPrime = 1099511628211
 
 var errNet = errors.New("network: no answer")
 
@@ -31,11 +34,13 @@ type network struct {
 	ends    map[raft.ServerAddress]*endpoint
 	cut     map[[2]raft.ServerAddress]bool // from, to
 	weather weather
+	trace   uint64 // a hash of every message's time and way
+	acks    *acks
 	given   map[raft.ServerAddress]int // how many of its lives ago a server was sent a snapshot
 }
 
-func newNetwork(rng *rand.Rand) *network {
-	return &network{rng: rng, ends: map[raft.ServerAddress]*endpoint{}, cut: map[[2]raft.ServerAddress]bool{}, weather: fair, given: map[raft.ServerAddress]int{}}
+func newNetwork(rng *rand.Rand, acks *acks) *network {
+	return &network{rng: rng, acks: acks, ends: map[raft.ServerAddress]*endpoint{}, cut: map[[2]raft.ServerAddress]bool{}, weather: fair, given: map[raft.ServerAddress]int{}}
 }
 
 // heal ends every fault.
@@ -82,11 +87,19 @@ func (n *network) travel(from, to raft.ServerAddress) (arrives bool, after, agai
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	w := n.weather
+	n.trace = (n.trace ^ uint64(time.Now().UnixNano()) ^ uint64(from[1])<<8 ^ uint64(to[1])) * fnvPrime
 	after = time.Duration(n.rng.Int64N(int64(w.delay) + 1))
 	if w.repeat > 0 && n.rng.Float64() < w.repeat {
 		again = after + time.Duration(n.rng.Int64N(int64(w.late)+1))
 	}
 	return !n.cut[[2]raft.ServerAddress{from, to}] && n.rng.Float64() >= w.drop, after, again
+}
+
+// traced returns the hash of all messages so far.
+func (n *network) traced() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return int(n.trace >> 1)
 }
 
 func (n *network) end(addr raft.ServerAddress) *endpoint {
@@ -96,8 +109,8 @@ func (n *network) end(addr raft.ServerAddress) *endpoint {
 }
 
 // attach gives a server its place in the network, in place of an earlier one.
-func (n *network) attach(id raft.ServerID, addr raft.ServerAddress) *endpoint {
-	e := &endpoint{net: n, id: id, addr: addr, consumer: make(chan raft.RPC), gone: make(chan struct{})}
+func (n *network) attach(id raft.ServerID, addr raft.ServerAddress, answered func()) *endpoint {
+	e := &endpoint{net: n, id: id, addr: addr, answered: answered, consumer: make(chan raft.RPC), gone: make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.ends[addr] = e
@@ -112,6 +125,7 @@ type endpoint struct {
 	consumer chan raft.RPC
 	gone     chan struct{}
 	once     sync.Once
+	answered func() // is called after each answer that promises something
 }
 
 func (e *endpoint) Consumer() <-chan raft.RPC     { return e.consumer }
@@ -137,14 +151,26 @@ func (e *endpoint) Close() error {
 // sleep waits; false: the endpoint is gone.
 func (e *endpoint) sleep(d time.Duration) bool { return wait(e.gone, d) }
 
-// call brings a command to a server and its answer back.
-func (e *endpoint) call(id raft.ServerID, to raft.ServerAddress, command any, data io.Reader) (any, error) {
+// isGone reports whether the endpoint's process has ended.
+func (e *endpoint) isGone() bool {
+	select {
+	case <-e.gone:
+		return true
+	default:
+		return false
+	}
+}
+
+// call brings a command to a server and its answer back. data is a snapshot's content, or nil.
+func (e *endpoint) call(id raft.ServerID, to raft.ServerAddress, command any, data []byte) (any, error) {
+	if e.isGone() {
+		return nil, errNet
+	}
 	arrives, after, again := e.net.travel(e.addr, to)
-	if again > 0 && data == nil {
-		go func() { // the copy's answer goes nowhere
-			if e.sleep(again) {
-				_, _ = e.deliver(id, to, command, nil)
-			}
+	if again > 0 {
+		go func() { // the copy outlives its sender, and its answer goes nowhere
+			time.Sleep(again)
+			_, _ = e.net.deliver(id, to, command, data)
 		}()
 	}
 	if !arrives {
@@ -154,7 +180,7 @@ func (e *endpoint) call(id raft.ServerID, to raft.ServerAddress, command any, da
 	if !e.sleep(after) {
 		return nil, errNet
 	}
-	answer, err := e.deliver(id, to, command, data)
+	answer, err := e.net.deliver(id, to, command, data)
 	if err != nil {
 		return nil, err
 	}
@@ -170,34 +196,38 @@ func (e *endpoint) call(id raft.ServerID, to raft.ServerAddress, command any, da
 }
 
 // deliver hands a command to a server and waits for its answer.
-func (e *endpoint) deliver(id raft.ServerID, to raft.ServerAddress, command any, data io.Reader) (raft.RPCResponse, error) {
-	target := e.net.end(to)
+func (n *network) deliver(id raft.ServerID, to raft.ServerAddress, command any, data []byte) (raft.RPCResponse, error) {
+	target := n.end(to)
 	if target == nil || target.id != id {
 		return raft.RPCResponse{}, errNet
 	}
 	if data != nil {
-		e.net.mu.Lock()
-		e.net.given[to] = 0
-		e.net.mu.Unlock()
+		n.mu.Lock()
+		n.given[to] = 0
+		n.mu.Unlock()
 	}
+	n.acks.calling(id, command)
 	answer := make(chan raft.RPCResponse, 1)
 	timeout := time.NewTimer(10 * time.Second)
 	defer timeout.Stop()
 	select {
-	case target.consumer <- raft.RPC{Command: command, Reader: data, RespChan: answer}:
+	case target.consumer <- raft.RPC{Command: command, Reader: bytes.NewReader(data), RespChan: answer}:
 	case <-target.gone:
-		return raft.RPCResponse{}, errNet
-	case <-e.gone:
 		return raft.RPCResponse{}, errNet
 	case <-timeout.C:
 		return raft.RPCResponse{}, errNet
 	}
 	select {
 	case a := <-answer:
+		if target.isGone() {
+			return raft.RPCResponse{}, errNet
+		}
+		promised := n.acks.answered(id, command, a.Response)
+		if promised {
+			target.answered()
+		}
 		return a, nil
 	case <-target.gone:
-		return raft.RPCResponse{}, errNet
-	case <-e.gone:
 		return raft.RPCResponse{}, errNet
 	case <-timeout.C:
 		return raft.RPCResponse{}, errNet
@@ -205,7 +235,7 @@ func (e *endpoint) deliver(id raft.ServerID, to raft.ServerAddress, command any,
 }
 
 // send is call with the answer's type.
-func send[T any](e *endpoint, id raft.ServerID, to raft.ServerAddress, command any, data io.Reader, resp *T) error {
+func send[T any](e *endpoint, id raft.ServerID, to raft.ServerAddress, command any, data []byte, resp *T) error {
 	answer, err := e.call(id, to, command, data)
 	if err != nil {
 		return err
@@ -239,8 +269,12 @@ func (e *endpoint) RequestPreVote(id raft.ServerID, to raft.ServerAddress, args 
 
 // InstallSnapshot implements raft.Transport.
 func (e *endpoint) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	content, err := io.ReadAll(data)
+	if err != nil {
+		return err
+	}
 	c := *args
-	return send(e, id, to, &c, data, resp)
+	return send(e, id, to, &c, content, resp)
 }
 
 // TimeoutNow implements raft.Transport.

@@ -20,7 +20,7 @@ func (s *server) raftID() string {
 
 // replaceDisk replaces a server by an empty one at the same address, which joins like any new server.
 func (c *cluster) replaceDisk(ctx context.Context) {
-	if !c.replacing.CompareAndSwap(false, true) {
+	if len(c.servers) == 1 || !c.replacing.CompareAndSwap(false, true) {
 		return
 	}
 	s := c.servers[c.rng.n(len(c.servers))]
@@ -39,6 +39,28 @@ func (c *cluster) replaceDisk(ctx context.Context) {
 	}
 }
 
+// removeAndReadd takes a running server out of the cluster, which may be the leader. The server
+// comes back with its data, and has no vote for a while.
+func (c *cluster) removeAndReadd(ctx context.Context) {
+	_, leader := c.leading()
+	if leader == nil || len(c.servers) == 1 || !c.replacing.CompareAndSwap(false, true) {
+		return
+	}
+	s := c.anyServer()
+	c.count("servers removed")
+	c.joining.Go(func() {
+		defer c.replacing.Store(false)
+		// No timeout: a removal that was still queued could follow the server's return.
+		_ = leader.Store().RemoveServer(context.Background(), s.raftID())
+		c.pause(ctx, 0, 10*time.Second)
+		if _, leader := c.leading(); leader != nil {
+			_ = leader.Store().AddNonvoter(ctx, s.raftID(), s.id) // or join does
+		}
+		c.pause(ctx, 0, 20*time.Second)
+		c.join(s, "")
+	})
+}
+
 // wipe gives a server that is down an empty disk and a new id, and returns the old id.
 func (s *server) wipe() string {
 	s.mu.Lock()
@@ -48,7 +70,7 @@ func (s *server) wipe() string {
 	s.disk = faultfs.New()
 	s.disk.StrictNames = true
 	s.meta = faultfs.NewMeta(s.disk)
-	s.flipped, s.hurt, s.behind, s.ran = nil, false, false, false
+	s.flipped, s.hurt, s.ran = nil, false, false
 	return old
 }
 

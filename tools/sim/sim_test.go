@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/internal/testseed"
 	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/node"
 )
 
 // TestSimulation runs clusters one after another for SIM_TIME (default: a
@@ -45,10 +46,14 @@ func TestSimulation(t *testing.T) {
 			}
 		})
 		if !ok {
-			t.Fatalf("again: SIM_SEED=%d SIM_TIME=1s go test -v -run TestSimulation ./tools/sim", seed)
+			if !replayable {
+				t.Log("this run had Go's own scheduler, so its seed may pass next time; runs of `make sim` repeat exactly")
+			}
+			t.Fatalf("again: make sim SIM_SEED=%d SIM_TIME=0s", seed)
 		}
 		seed++
 	}
+	delete(total, traceKey)
 	t.Logf("%d runs, last seed %d: %v", runs, seed-1, total)
 }
 
@@ -79,19 +84,36 @@ func (c *cluster) stop() {
 	c.closing.Wait()
 }
 
+// replay_test.go sets these if the runtime lets a seed decide the order of goroutines.
+var (
+	replayable  bool
+	seedRuntime = func(uint64) (undo func()) { return func() {} }
+)
+
+// traceKey is the count that holds a hash of all messages.
+const traceKey = "trace"
+
+// snapshotOften keeps so little of the log that a short absence needs a snapshot.
+func snapshotOften(_ *server, cfg *node.Config) {
+	cfg.Raft.SnapshotInterval, cfg.Raft.SnapshotThreshold, cfg.Raft.TrailingLogs = 2*time.Second, 8, 5
+	cfg.Raft.MaxAppendEntries = 4
+}
+
 // run is one cluster's life.
 func run(t *testing.T, seed uint64) map[string]int {
+	undo := seedRuntime(seed)
+	defer undo()
 	counts := map[string]int{}
 	log := slog.New(slog.DiscardHandler)
 	if os.Getenv("SIM_LOG") != "" {
 		log = slog.New(slog.NewTextHandler(t.Output(), nil))
 	}
 	inBubble(t, counts, func(t *testing.T) {
-		servers := 3
-		if seed%4 == 0 {
-			servers = 5
-		}
+		servers := []int{5, 3, 3, 3, 5, 3, 3, 1}[seed%8]
 		c := newCluster(t, seed, servers, log)
+		if seed%5 < 2 {
+			c.tune = snapshotOften
+		}
 		c.steady = seed%3 != 0
 		c.counts = counts
 		h := new(history)
@@ -125,6 +147,7 @@ func run(t *testing.T, seed uint64) map[string]int {
 			clients.Go(func() { (&client{c: c, h: h, name: fmt.Sprint("bank", i)}).banker(bad) })
 			clients.Go(func() { (&client{c: c, h: h, name: fmt.Sprint("reader", i)}).reader(bad) })
 		}
+		clients.Go(func() { (&client{c: c, h: h, name: "believer"}).believer(bad) })
 		c.torment(bad)
 		clients.Wait()
 		c.mend()
@@ -133,6 +156,7 @@ func run(t *testing.T, seed uint64) map[string]int {
 		stop()
 		others.Wait()
 		c.stop()
+		counts[traceKey] = c.net.traced()
 	})
 	return counts
 }
