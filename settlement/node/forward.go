@@ -73,6 +73,9 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 	if err == nil || unknown == nil {
 		return results, err
 	}
+	if errors.Is(unknown, context.DeadlineExceeded) { // the deadline was ours, and callers would take it for theirs
+		return nil, ErrUnknownOutcome
+	}
 	// A later attempt's refusal says nothing about that one (rule P4).
 	return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, unknown)
 }

@@ -70,7 +70,7 @@ func TestP4_AnUnknownOutcomeStaysUnknown(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				n := openFollower(t, &scriptedLeader{answers: c.answers})
 				_, err := n.Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
-				if errors.Is(err, ErrUnknownOutcome) != c.unknown || notProposed(err) == c.unknown {
+				if errors.Is(err, ErrUnknownOutcome) != c.unknown || notProposed(err) == c.unknown || errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("got %v; want an unknown outcome: %t", err, c.unknown)
 				}
 			})

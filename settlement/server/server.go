@@ -280,7 +280,11 @@ type errorInterceptor struct{ log *slog.Logger }
 
 func (i errorInterceptor) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
+		ctx, changed := withChanges(ctx)
 		resp, err := next(ctx, req)
+		if err != nil && changed.Load() {
+			err = afterChange(err)
+		}
 		if err != nil {
 			return nil, connectError(ctx, i.log, err)
 		}

@@ -56,6 +56,7 @@ func (s *Server) propose(ctx context.Context, key string, cmd ledger.Command) (l
 	if err != nil {
 		return res, err
 	}
+	noteChange(ctx)
 	if res.Code != ledger.CodeOK {
 		s.limiter.refused(callerOf(ctx))
 	}
