@@ -133,7 +133,11 @@ func (s *failStop) StoreLogs(logs []*raft.Log) error {
 	s.timer.begin(time.Now())
 	defer func() { s.timer.end(time.Now()) }()
 	return s.write("write log", func() error {
-		if err := s.store.StoreLogs(sealed); err != nil || len(logs) == 0 {
+		err := s.store.StoreLogs(sealed)
+		if errors.Is(err, wal.ErrSealed) { // the library starts segments in the background, and only logs a failure
+			return fmt.Errorf("the next segment couldn't be started, see \"rotate error\" above: %w", err)
+		}
+		if err != nil || len(logs) == 0 {
 			return err
 		}
 		s.covered.stored()
