@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
 
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/raftstore/faultfs"
@@ -98,11 +99,12 @@ type server struct {
 	life     int      // counts starts and crashes
 	flipped  *flipped // a bit that is not as it was written
 	refusals []error  // of the last starts
-	doomed   bool     // its power goes right after its next process has promised something
 	hurt     bool     // a bit of its journal was flipped once
 	ran      bool     // its last start went well
 
-	skew atomic.Int64 // ns that its clock is ahead
+	skew    atomic.Int64                 // ns that its clock is ahead
+	faulted atomic.Pointer[faultfs.Disk] // on which an operation has last failed
+	doomed  atomic.Bool                  // its power goes right after its next process has promised something
 }
 
 // live returns the running node and which life it is in.
@@ -126,10 +128,9 @@ func (s *server) start() bool {
 		s.c.net.newLife(raft.ServerAddress(s.id))
 	}
 	answered := func() {}
-	if s.doomed {
+	if s.doomed.Swap(false) {
 		answered = func() { s.stopped(disk, false) }
 	}
-	s.doomed = false
 	s.end = s.c.net.attach(raft.ServerID(s.raftID()), raft.ServerAddress(s.id), answered)
 	mark, err := openMark(disk)
 	var snaps *raftstore.Snapshots
@@ -233,7 +234,7 @@ func (s *server) died(life int, err error) {
 		return // it was dead already
 	}
 	switch {
-	case broken(err):
+	case broken(err), errors.Is(err, wal.ErrSealed) && s.faulted.Load() == s.disk:
 		s.c.count("fatal disk faults")
 	case s.flipped != nil && damaged(err):
 		s.c.count("flips found")

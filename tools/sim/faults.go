@@ -21,10 +21,13 @@ import (
 // because some bugs need many of one kind in a row, and others a calm cluster.
 func (c *cluster) torment(ctx context.Context) {
 	faults := []func(){
-		c.partition, c.partition, c.worsenWeather, c.breakDisk, c.breakDisk, c.interruptWrite, c.interruptWrite,
+		c.partition, c.partition, c.worsenWeather, c.worsenWeather, c.breakDisk, c.breakDisk,
 		c.flip, c.stepClock, c.isolateLeader,
+		func() { c.anyServer().interruptWrite() },
+		func() { c.anyServer().interruptWrite() },
 		func() { c.crashOne(ctx) },
-		func() { c.crashAll() },
+		func() { c.crashOne(ctx) },
+		c.crashAll,
 		func() { c.takeSnapshot(ctx) },
 		func() { c.handOver(ctx) },
 		func() { c.replaceDisk(ctx) },
@@ -56,11 +59,16 @@ func (c *cluster) leading() (*server, *node.Node) {
 
 func (c *cluster) worsenWeather() {
 	c.count("bad weather")
+	if c.rng.n(2) == 0 { // a quick network, on which a late message can be overtaken by a whole election
+		c.net.setWeather(weather{repeat: float64(c.rng.n(30)) / 100, held: float64(c.rng.n(10)) / 100, delay: fair.delay, late: 30 * time.Second})
+		return
+	}
 	c.net.setWeather(weather{drop: float64(c.rng.n(30)) / 100, repeat: float64(c.rng.n(30)) / 100,
 		delay: c.rng.between(time.Millisecond, 700*time.Millisecond), late: 10 * time.Second})
 }
 
 // crashOne kills a server's process or cuts its power, and leaves it down for a while.
+// It may be interrupted again while it catches up.
 func (c *cluster) crashOne(ctx context.Context) {
 	s := c.anyServer()
 	s.mu.Lock()
@@ -70,8 +78,12 @@ func (c *cluster) crashOne(ctx context.Context) {
 		s.down(s.afterPowerCut(faultfs.Kept(c.rng.n(3))))
 	}
 	s.mu.Unlock()
-	if c.pause(ctx, 0, 20*time.Second) {
-		s.bringUp()
+	if !c.pause(ctx, 0, 20*time.Second) {
+		return
+	}
+	s.bringUp()
+	if c.rng.n(2) == 0 {
+		s.interruptWrite()
 	}
 }
 
@@ -141,7 +153,7 @@ func (c *cluster) mend() {
 		s.mu.Lock()
 		disk := s.disk
 		s.unflip()
-		s.doomed = false
+		s.doomed.Store(false)
 		s.mu.Unlock()
 		disk.SetFault(nil)
 	}
@@ -238,25 +250,23 @@ func (c *cluster) breakDisk() {
 	c.anyServer().failAt(kind, "", 1+c.rng.n(40), err, c.rng.n(2) == 0)
 }
 
-// interruptWrite ends a process between a write and its sync, or fails that sync. The power then
-// goes as soon as the next process has promised something, before a later sync can hide a loss.
-func (c *cluster) interruptWrite() {
-	s := c.anyServer()
-	store := []string{logDir, journalDir, snapDir, "meta/"}[c.rng.n(4)]
-	err := []error{faultfs.ErrIO, faultfs.ErrPower}[c.rng.n(2)]
-	s.mu.Lock()
-	s.doomed = c.rng.n(2) == 0
-	s.mu.Unlock()
-	s.failAt("sync", store, 1+c.rng.n(6), err, true)
+// interruptWrite ends a process between a write and its sync, or fails that sync.
+func (s *server) interruptWrite() {
+	dice := s.c.rng
+	store := []string{logDir, logDir, journalDir, snapDir, snapDir, "meta/"}[dice.n(6)]
+	err := []error{faultfs.ErrIO, faultfs.ErrPower}[dice.n(2)]
+	s.failAt("sync", store, 1+dice.n(7), err, true)
 }
 
 // failAt fails the nth next operation of a kind below a path. ErrPower stops the disk, and with it
-// the process alone or the whole machine.
+// the process alone or the whole machine. In half of the cases the power then goes as soon as the
+// next process has promised something, before a later sync can hide a loss.
 func (s *server) failAt(kind, path string, nth int, err error, processAlone bool) {
 	s.mu.Lock()
 	disk := s.disk
 	s.mu.Unlock()
 	s.c.count("disk faults set")
+	doomed := s.c.rng.n(2) == 0
 	disk.SetFault(func(op faultfs.Op) error {
 		if !strings.HasPrefix(op.Kind, kind) || !strings.HasPrefix(op.Path, path) {
 			return nil
@@ -265,6 +275,8 @@ func (s *server) failAt(kind, path string, nth int, err error, processAlone bool
 		if nth != 0 {
 			return nil
 		}
+		s.faulted.Store(disk)
+		s.doomed.Store(doomed)
 		if errors.Is(err, faultfs.ErrPower) {
 			go s.stopped(disk, processAlone) // which needs the disk, too
 		}

@@ -21,6 +21,7 @@ var errNet = errors.New("network: no answer")
 // weather is how a network treats messages.
 type weather struct {
 	drop, repeat float64 // shares of messages
+	held         float64 // the share that takes up to a second more, as after a retransmission
 	delay        time.Duration
 	late         time.Duration // the most that a repeated message comes later
 }
@@ -89,6 +90,9 @@ func (n *network) travel(from, to raft.ServerAddress) (arrives bool, after, agai
 	w := n.weather
 	n.trace = (n.trace ^ uint64(time.Now().UnixNano()) ^ uint64(from[1])<<8 ^ uint64(to[1])) * fnvPrime
 	after = time.Duration(n.rng.Int64N(int64(w.delay) + 1))
+	if w.held > 0 && n.rng.Float64() < w.held {
+		after += time.Duration(n.rng.Int64N(int64(time.Second)))
+	}
 	if w.repeat > 0 && n.rng.Float64() < w.repeat {
 		again = after + time.Duration(n.rng.Int64N(int64(w.late)+1))
 	}

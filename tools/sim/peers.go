@@ -49,7 +49,7 @@ func forward[T any](ctx context.Context, p peers, addr string, call func(context
 	arrives, after, late := c.net.travel(p.from.addr, to)
 	if late > 0 {
 		go func() {
-			time.Sleep(late / 2) // which is over before the final check
+			time.Sleep(min(late, 5*time.Second)) // the final check waits for ten
 			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 			defer cancel()
 			_, _ = call(ctx, n)

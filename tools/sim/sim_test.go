@@ -156,6 +156,7 @@ func run(t *testing.T, seed uint64) map[string]int {
 		stop()
 		others.Wait()
 		c.stop()
+		time.Sleep(time.Minute) // for the last late messages
 		counts[traceKey] = c.net.traced()
 	})
 	return counts

@@ -16,6 +16,8 @@ var edits = []edit{
 	// The order of each map, and math/rand/v2. They depend on the virtual time and not on earlier
 	// calls, because a process's first run makes more maps than later ones, to fill its caches.
 	{"rand.go", "\nfunc rand() uint64 {", "OLD if b := getg().bubble; simSeed != 0 && b != nil { return simMix(simSeed ^ uint64(b.now)) }"},
+	// The order in which a context cancels its children. They are a map's keys, and their hashes would depend on their addresses.
+	{"alg.go", "\tt := tab.Type\n\tif t.Equal == nil {\n\t\t// Check hashability", "\tif simIsContext(tab.Type) { return h }\nOLD"},
 	// Which of a select's ready cases runs.
 	{"select.go", "cheaprandn(uint32(norder + 1))", "simRandn(uint32(norder + 1))"},
 	// The order of timers that are due at the same time.
@@ -33,6 +35,8 @@ var edits = []edit{
 // seedFile is added to the runtime.
 const seedFile = `package runtime
 
+import "internal/stringslite"
+
 var simSeed, simState uint64
 
 // SimSeed lets a seed decide what happens in a synctest bubble, and ends preemption. 0 undoes it.
@@ -44,6 +48,8 @@ func simMix(z uint64) uint64 {
 	z = (z ^ z>>29) * 0x9fb21c651e98df25
 	return z ^ z>>32
 }
+
+func simIsContext(t *_type) bool { return stringslite.HasPrefix(toRType(t).string(), "*context.") }
 
 func simNext() uint64 {
 	simState += 0x9e3779b97f4a7c15
