@@ -60,9 +60,9 @@ func (d *dice) between(low, high time.Duration) time.Duration {
 	return low + time.Duration(d.n(int(high-low)+1))
 }
 
-func newCluster(tb testing.TB, seed uint64, servers int, log *slog.Logger) *cluster {
+func newCluster(tb testing.TB, seed uint64, servers int, dir string, log *slog.Logger) *cluster {
 	c := &cluster{tb: tb, rng: &dice{r: rand.New(rand.NewPCG(seed, 1))}, net: newNetwork(rand.New(rand.NewPCG(seed, 2)), newAcks(tb)), log: log,
-		dir: tb.TempDir(), failed: make(chan *server, 64), counts: map[string]int{}}
+		dir: dir, failed: make(chan *server, 64), counts: map[string]int{}}
 	for i := range servers {
 		id := fmt.Sprint("s", i+1)
 		c.peers = append(c.peers, raftstore.Peer{ID: id, Addr: id})

@@ -101,6 +101,7 @@ func snapshotOften(_ *server, cfg *node.Config) {
 
 // run is one cluster's life.
 func run(t *testing.T, seed uint64) map[string]int {
+	dir := t.TempDir() // in the bubble, its name would follow from the seed, and could be taken
 	undo := seedRuntime(seed)
 	defer undo()
 	counts := map[string]int{}
@@ -110,7 +111,7 @@ func run(t *testing.T, seed uint64) map[string]int {
 	}
 	inBubble(t, counts, func(t *testing.T) {
 		servers := []int{5, 3, 3, 3, 5, 3, 3, 1}[seed%8]
-		c := newCluster(t, seed, servers, log)
+		c := newCluster(t, seed, servers, dir, log)
 		if seed%5 < 2 {
 			c.tune = snapshotOften
 		}

@@ -71,7 +71,7 @@ func TestSoak(t *testing.T) {
 	}
 	virtualtime.Test(t, func(t *testing.T) {
 		time.Sleep(15 * day) // a bubble begins on 1 January: the month is to end half-way
-		s := &soak{cluster: newCluster(t, 1, 3, slog.New(slog.DiscardHandler)), t: t, archive: schedule.Dir{Path: t.TempDir()}, began: time.Now()}
+		s := &soak{cluster: newCluster(t, 1, 3, t.TempDir(), slog.New(slog.DiscardHandler)), t: t, archive: schedule.Dir{Path: t.TempDir()}, began: time.Now()}
 		s.must(os.MkdirAll(*soakOut, 0o755))
 		s.tune = s.configure
 		for _, server := range s.servers {

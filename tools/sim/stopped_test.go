@@ -130,7 +130,7 @@ func (c *cluster) crashLeaders(ctx context.Context) {
 func TestSimulationOfStoppedJobs(t *testing.T) {
 	seed := testseed.Get(t, "SIM_SEED")
 	inBubble(t, map[string]int{}, func(t *testing.T) {
-		c := newCluster(t, seed, 3, slog.New(slog.DiscardHandler))
+		c := newCluster(t, seed, 3, t.TempDir(), slog.New(slog.DiscardHandler))
 		c.bringUpAll(0)
 		hosts := startGreedyHosts(t.Context(), &client{c: c, h: new(history), name: "operator"})
 		jobs := stoppedJobs{ended: time.Now().Add(c.rng.between(10*time.Second, 2*time.Minute))}
