@@ -107,7 +107,7 @@ func (c *cluster) takeSnapshot(ctx context.Context) {
 }
 
 // handOver has the leader ask another voter to start an election, as it does when its disk stalls.
-// In half of the cases the leader hears nothing of that election, and goes on leading for a while.
+// The leader may hear of that election late or never, and go on leading for a while.
 func (c *cluster) handOver(ctx context.Context) {
 	s, n := c.leading()
 	if n == nil {
@@ -117,6 +117,12 @@ func (c *cluster) handOver(ctx context.Context) {
 	to := members[c.rng.n(len(members))]
 	if to.Nonvoter || to.ID == n.Store().ID() {
 		return
+	}
+	if c.rng.n(2) == 0 {
+		addr := raft.ServerAddress(s.id)
+		c.net.setSlow(addr, 800*time.Millisecond) // within its lease
+		defer c.net.setSlow(addr, 0)
+		c.pause(ctx, 0, time.Second)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -33,7 +33,8 @@ type network struct {
 	mu      sync.Mutex
 	rng     *rand.Rand
 	ends    map[raft.ServerAddress]*endpoint
-	cut     map[[2]raft.ServerAddress]bool // from, to
+	cut     map[[2]raft.ServerAddress]bool       // from, to
+	slow    map[raft.ServerAddress]time.Duration // what each message to a server takes longer
 	weather weather
 	trace   uint64 // a hash of every message's time and way
 	acks    *acks
@@ -41,7 +42,8 @@ type network struct {
 }
 
 func newNetwork(rng *rand.Rand, acks *acks) *network {
-	return &network{rng: rng, acks: acks, ends: map[raft.ServerAddress]*endpoint{}, cut: map[[2]raft.ServerAddress]bool{}, weather: fair, given: map[raft.ServerAddress]int{}}
+	return &network{rng: rng, acks: acks, ends: map[raft.ServerAddress]*endpoint{}, cut: map[[2]raft.ServerAddress]bool{}, weather: fair,
+		slow: map[raft.ServerAddress]time.Duration{}, given: map[raft.ServerAddress]int{}}
 }
 
 // heal ends every fault.
@@ -49,6 +51,7 @@ func (n *network) heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cut)
+	clear(n.slow)
 	n.weather = fair
 }
 
@@ -76,6 +79,12 @@ func (n *network) setCut(from, to raft.ServerAddress) {
 	n.cut[[2]raft.ServerAddress{from, to}] = true
 }
 
+func (n *network) setSlow(to raft.ServerAddress, by time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.slow[to] = by
+}
+
 func (n *network) setWeather(w weather) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -89,7 +98,7 @@ func (n *network) travel(from, to raft.ServerAddress) (arrives bool, after, agai
 	defer n.mu.Unlock()
 	w := n.weather
 	n.trace = (n.trace ^ uint64(time.Now().UnixNano()) ^ uint64(from[1])<<8 ^ uint64(to[1])) * fnvPrime
-	after = time.Duration(n.rng.Int64N(int64(w.delay) + 1))
+	after = n.slow[to] + time.Duration(n.rng.Int64N(int64(w.delay)+1))
 	if w.held > 0 && n.rng.Float64() < w.held {
 		after += time.Duration(n.rng.Int64N(int64(time.Second)))
 	}
