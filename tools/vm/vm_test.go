@@ -50,11 +50,11 @@ var hostSuites = []suite{
 	{pkg: "driver/shim"},
 	{pkg: "driver/container"},
 	{pkg: "driver/hostd", run: "^Test(Real|Runtime)"}, // the others have no real task
-	{pkg: "tools/vm", run: "^TestInstalled", args: "-test.skip=^TestDemo"},
+	{pkg: "tools/vm", run: "^Test(Installed|FailedWrite)", args: "-test.skip=^TestDemo"},
 }
 
 var clusterSuites = []suite{
-	{pkg: "tools/vm", run: "^TestDemo", args: "-test.skip=^TestInstalled"},
+	{pkg: "tools/vm", run: "^TestDemo", args: "'-test.skip=^Test(Installed|FailedWrite)'"},
 	{pkg: "cli/e2e", run: "^TestCrashMatrix$/^the_clock", args: "-step-clock"},
 }
 
