@@ -65,8 +65,9 @@ func TestP2_ALateSnapshotKeepsTheListOfServers(t *testing.T) {
 // A leader that has missed a follower's answers sends what that follower has long compacted.
 func TestP2_CallsBehindTheFollowersOwnSnapshot(t *testing.T) {
 	t.Parallel()
-	f := newFollower(t, func(c *Config) { c.TrailingLogs = 10 })
-	f.mustAppend(2, 1, 1, 100, 2, 100)
+	f := newFollower(t, func(c *Config) { c.TrailingLogs, c.segmentBytes = 10, 1024 }) // the library serves a segment's entries until it is deleted
+	f.mustAppend(2, 1, 1, 80, 2, 80)
+	f.mustAppend(2, 80, 2, 100, 2, 100)
 	f.compact(100)
 	want := append(f.sm.strings(), "101 of 2", "102 of 2")
 

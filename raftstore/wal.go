@@ -37,6 +37,7 @@ var _ pagecache.Purger = (*boltMeta)(nil)
 func (*boltMeta) Purge(dir string, names ...string) error { return pagecache.Purge(dir, names...) }
 
 func openWALIn(dir string, segmentBytes int, meta types.MetaStore, vfs types.VFS, m mark, log hclog.Logger) (*wal.WAL, error) {
+	// This also syncs the segments' names, which the library does only for files that this process has created.
 	if err := pagecache.PurgeIn(meta, dir, metadb.FileName); err != nil {
 		return nil, err
 	}
@@ -87,16 +88,13 @@ func renewTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mar
 	if err := m.check(max(last, info.BaseIndex-1)); err != nil {
 		return err
 	}
-	if last == 0 {
-		// The library syncs a file's name with its first entry, but only if it has created the file itself.
-		return filer.Delete(info.BaseIndex, info.ID)
-	}
 	sealed, _, err := old.Sealed()
 	if err != nil {
 		return err
 	}
 	synced, err := m.read()
-	if err != nil || !sealed && last == synced {
+	inDoubt := last > 0 && last != synced
+	if err != nil || !sealed && !inDoubt {
 		return err
 	}
 	log.Info("the log's newest segment may not be on disk whole: writing it again", "first", info.MinIndex, "last", last)

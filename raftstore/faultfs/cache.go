@@ -62,11 +62,14 @@ func (f *File) dropCache() {
 }
 
 // Purge is VFS.Purge for the database's file.
-func (m *Meta) Purge(string, ...string) error {
+func (m *Meta) Purge(dir string, _ ...string) error {
 	m.mu.Lock()
 	if !m.dirty {
 		m.cached = m.durable.clone()
 	}
 	m.mu.Unlock()
-	return m.change("purge", func() {})
+	if err := m.change("purge", func() {}); err != nil {
+		return err
+	}
+	return m.d.SyncDir(dir)
 }

@@ -144,7 +144,7 @@ func (s *server) start() bool {
 	}
 	rc := raftstore.Default()
 	rc.ID, rc.Transport, rc.Snapshots = s.raftID(), s.end, snaps
-	rc.LogDisk = &raftstore.LogDisk{VFS: logVFS{disk.VFS()}, Meta: s.meta, Mark: mark, SegmentBytes: 64 << 10}
+	rc.LogDisk = &raftstore.LogDisk{VFS: logVFS{disk.VFS()}, Meta: logMeta{s.meta}, Mark: mark, SegmentBytes: 64 << 10}
 	if s.replaced == 0 {
 		rc.Bootstrap = s.c.peers
 	}

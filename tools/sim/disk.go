@@ -98,6 +98,12 @@ func (v logVFS) OpenWriter(_, name string) (types.WritableFile, error) {
 	return v.VFS.OpenWriter(logDir, name)
 }
 
+// logMeta is raft-wal's database, in the directory that logVFS uses.
+type logMeta struct{ *faultfs.Meta }
+
+// Purge implements pagecache.Purger.
+func (m logMeta) Purge(_ string, names ...string) error { return m.Meta.Purge(logDir, names...) }
+
 func openMark(d *faultfs.Disk) (raftstore.MarkFile, error) {
 	if f, err := d.Open(markPath); err == nil {
 		return f, nil
