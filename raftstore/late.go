@@ -33,8 +33,7 @@ func (in *inbound) safeAppend(call *raft.AppendEntriesRequest) *raft.AppendEntri
 // the snapshot, and go back to the snapshot's state and list of servers.
 func (in *inbound) answerKnownSnapshot(call raft.RPC, snapshot *raft.InstallSnapshotRequest, down <-chan struct{}) bool {
 	// An append without entries has the main loop check the Raft term and the log, after all earlier calls.
-	probe := &raft.AppendEntriesRequest{RPCHeader: snapshot.RPCHeader, Term: snapshot.Term, Leader: snapshot.Leader,
-		PrevLogEntry: snapshot.LastLogIndex, PrevLogTerm: snapshot.LastLogTerm}
+	probe := &raft.AppendEntriesRequest{RPCHeader: snapshot.RPCHeader, Term: snapshot.Term, PrevLogEntry: snapshot.LastLogIndex, PrevLogTerm: snapshot.LastLogTerm}
 	answers := make(chan raft.RPCResponse, 1)
 	in.deliver(raft.RPC{Command: probe, RespChan: answers}, down)
 	var answer raft.RPCResponse

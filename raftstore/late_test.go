@@ -45,7 +45,7 @@ func TestP2_ALateSnapshotKeepsTheListOfServers(t *testing.T) {
 	f.install(2, 55, 2)
 	grown := f.conf.Clone()
 	grown.Servers = append(grown.Servers, raft.Server{ID: "d", Address: "127.0.0.1:2"})
-	call := &raft.AppendEntriesRequest{RPCHeader: f.leader.header(), Term: 2, Leader: []byte(f.leader.addr()), PrevLogEntry: 55, PrevLogTerm: 2,
+	call := &raft.AppendEntriesRequest{RPCHeader: f.leader.header(), Term: 2, PrevLogEntry: 55, PrevLogTerm: 2,
 		Entries: []*raft.Log{{Index: 56, Term: 2, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(grown)}}}
 	var answer raft.AppendEntriesResponse
 	if err := f.leader.trans.AppendEntries("a", raft.ServerAddress(f.s.Addr()), call, &answer); err != nil || !answer.Success {

@@ -317,7 +317,7 @@ func TestExpectedLeases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer unsynced.Close()
+	defer func() { _ = unsynced.Close() }()
 	r.start()
 	if os.SameFile(testkit.Must(unsynced.Stat()), testkit.Must(os.Stat(recordPath))) {
 		t.Error("the record wasn't written again, although its sync may have failed")

@@ -311,7 +311,7 @@ func (s *server) afterPowerCut(kept faultfs.Kept) *faultfs.Disk {
 func (s *server) down(next *faultfs.Disk) {
 	s.life++
 	if s.end != nil {
-		s.end.Close()
+		_ = s.end.Close() // it can't fail
 	}
 	s.meta = s.meta.On(next)
 	s.disk = next
