@@ -223,6 +223,12 @@ func (b *books) route(e *ledger.Entry, from, to *account) {
 	wrong := func() {
 		b.find(CheckRoutes, e, "a transfer for reason %d in currency %d from %q to %q, lease %d", t.Reason, t.Currency, from.Name, to.Name, t.Lease)
 	}
+	if isRetake(t, from.Name) {
+		if !b.retake(t, from.Name, to.Name) {
+			wrong()
+		}
+		return
+	}
 	switch t.Reason {
 	case ledger.ReasonDeposit:
 		payee, _, _ := strings.Cut(to.Name, "/")

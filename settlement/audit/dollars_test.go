@@ -117,7 +117,7 @@ func TestM20_AFineThatRepricesASalePassesTheAudit(t *testing.T) {
 	w := fullScript()
 	w.agree(&ledger.ConfirmWithdrawal{Withdrawal: w.l.WithdrawalCount(), Ref: "last dollars"})
 	before := len(w.repricings(ledger.ReasonSellReturn))
-	lease := w.l.LeaseCount() - 1
+	lease := w.l.LeaseCount() - 4 // the first of revisedClaims
 	w.do(&ledger.ReportLease{Lease: lease, Customer: "checker", Hash: ledger.Hash{7}, Why: "zeros"}).must(10)
 	fine, _ := w.l.ReportOf(lease)
 	w.agree(&ledger.ProposeFine{FineCase: fine.Case, Operator: "ann", Why: "w"})
@@ -186,7 +186,11 @@ func TestM20_ACorrectionInASuppliersFavourPassesTheAudit(t *testing.T) {
 }
 
 func TestM20_AFineThatIsCollectedLaterPassesTheAudit(t *testing.T) {
-	w := fullScript()
+	auditLateCollection(t, claimsScript())
+	auditLateCollection(t, fullScript())
+}
+
+func auditLateCollection(t *testing.T, w *world) {
 	id, earn := w.newSeller()
 	lease := earn()
 	breach := ledger.FineCase{Lease: lease, Reason: ledger.FineBreach, Evidence: []ledger.Evidence{{Entry: w.l.EntryCount()}}}
@@ -215,6 +219,99 @@ func TestM20_AFailedPayoutThatRepricesASalePassesTheAudit(t *testing.T) {
 	w.requestForNewSeller(ledger.USD, 200_000)
 	w.agree(&ledger.FailWithdrawal{Withdrawal: payout, Why: "closed"})
 	if r := mustRun(t, write(t, w.blocks)); !r.OK() {
+		t.Errorf("got findings %v", r.Findings)
+	}
+}
+
+// retakenFines goes on with three reports, whose fines are a little more than 1 USD each. The first takes the
+// supplier's balance and some of its stake, and is voided. By then, the second is final and the third is in
+// escrow, and both have found too little.
+func (w *world) retakenFines() *world {
+	w.do(ledger.RevisionUndo.Command()).must(10)
+	w.agree(&ledger.CreateSupplier{Name: "fined"})
+	w.enroll("fined-1", "fined").must(10)
+	w.agree(&ledger.SetOffer{Host: "fined-1", Prices: ledger.Prices{Base: usd, CPU: 4 * usd}})
+	rate, _ := w.l.Rate()
+	tenth := usd / 10 * usd / int64(rate.NUSDPerJoule)
+	w.agree(&ledger.Bond{Supplier: "fined", Amount: ledger.NJ(7 * tenth), From: ledger.BondDeposit, Ref: "fined"})
+	for i := range 3 {
+		w.do(openLease("fined-1", "checker", fmt.Sprint("fined-", i))).must(10)
+		w.use("fined-1", true, 900, 700, w.l.LeaseCount()).must(1000)
+	}
+	grant := ledger.CorrectionLeg{From: ledger.PartyTreasury, To: ledger.PartySupplier, Currency: ledger.JOULE, Amount: 8 * tenth}
+	w.agree(&ledger.Correct{Lease: w.l.LeaseCount(), Entry: w.l.EntryCount(), Operator: "ann", Why: "goodwill", Legs: []ledger.CorrectionLeg{grant}})
+
+	schedule := w.l.Policy().Fines
+	for i, appealMs := range []uint64{schedule.AppealMs, 10_000, schedule.AppealMs} {
+		schedule.AppealMs = appealMs
+		w.agree(&ledger.SetFineSchedule{FineSchedule: schedule})
+		w.do(&ledger.ReportLease{Lease: w.l.LeaseCount() - ledger.LeaseID(i), Customer: "checker", Hash: ledger.Hash{8}, Why: "zeros"}).must(10)
+		fine, _ := w.l.Fine(w.l.FineCount())
+		w.agree(&ledger.ProposeFine{FineCase: fine.Case, Operator: "ann", Why: "w"})
+		approval := &ledger.ApproveFine{Fine: fine.ID, Operator: "bob"}
+		w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "bob", approval)).must(10)
+	}
+	w.do(&ledger.Tick{}).must(20_000)
+	w.agree(&ledger.VoidFine{Fine: w.l.FineCount() - 2, Operator: "ann", Why: "w"})
+	return w
+}
+
+func (w *world) voidLastFine() *world {
+	w.agree(&ledger.VoidFine{Fine: w.l.FineCount(), Operator: "ann", Why: "w"})
+	return w
+}
+
+// retakes returns the transfers of the last block that can change the sources of a fine.
+func (w *world) retakes() (transfers []*ledger.Transfer) {
+	entries := w.blocks[len(w.blocks)-1].Entries
+	for i := range entries {
+		if t := &entries[i].Transfer; t.Reason == ledger.ReasonFine || t.Reason == ledger.ReasonBond {
+			transfers = append(transfers, t)
+		}
+	}
+	return transfers
+}
+
+func TestF4_TheAuditChecksFinesThatAreTakenAgain(t *testing.T) {
+	var reasons []ledger.Reason
+	for _, transfer := range claimsScript().retakenFines().retakes() {
+		reasons = append(reasons, transfer.Reason)
+	}
+	if want := []ledger.Reason{ledger.ReasonFine, ledger.ReasonBond, ledger.ReasonFine}; !slices.Equal(reasons, want) {
+		t.Fatalf("the void has transfers for reasons %v, want %v", reasons, want)
+	}
+	for name, forge := range map[string]func([]*ledger.Transfer){
+		"more than the fine":       func(ts []*ledger.Transfer) { ts[0].Amount++ },
+		"more than the stake paid": func(ts []*ledger.Transfer) { ts[1].Amount *= 2 },
+		"a final fine into escrow": func(ts []*ledger.Transfer) { ts[0].Credit = ts[2].Credit },
+		"an unknown fine":          func(ts []*ledger.Transfer) { ts[0].Ref = "retaken/999" },
+		"another supplier's fine":  func(ts []*ledger.Transfer) { ts[0].Ref = "retaken/1" },
+	} {
+		w := claimsScript().retakenFines()
+		forge(w.retakes())
+		if r := mustRun(t, write(t, w.blocks)); !strings.Contains(fmt.Sprint(r.Findings), "a transfer for reason 1") {
+			t.Errorf("%s: got findings %v", name, r.Findings)
+		}
+	}
+}
+
+func TestF4_TheAuditAcceptsStakeThatReplacesAFinesEarnings(t *testing.T) {
+	w := claimsScript().retakenFines()
+	ts := w.retakes()
+	*ts[2] = ledger.Transfer{Debit: ts[1].Credit, Credit: ts[1].Debit, Currency: ledger.JOULE, Amount: 1, Reason: ledger.ReasonFineReturn, Ref: ts[1].Ref}
+	r := mustRun(t, write(t, w.blocks))
+	if slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Check == CheckRoutes }) {
+		t.Errorf("got findings %v, want only those of the replay", r.Findings)
+	}
+}
+
+func TestF4_TheAuditLetsNoFineBeTakenAgainWithoutAVoid(t *testing.T) {
+	w := claimsScript().retakenFines()
+	grant := ledger.CorrectionLeg{From: ledger.PartyTreasury, To: ledger.PartySupplier, Currency: ledger.JOULE, Amount: 1}
+	w.agree(&ledger.Correct{Lease: w.l.LeaseCount(), Entry: w.l.EntryCount(), Operator: "ann", Why: "w", Legs: []ledger.CorrectionLeg{grant}})
+	w.agree(&ledger.Bond{Supplier: "fined", Amount: 1, From: ledger.BondEarnings})
+	w.retakes()[0].Ref = fmt.Sprint("retaken/", w.l.FineCount())
+	if r := mustRun(t, write(t, w.blocks)); !strings.Contains(fmt.Sprint(r.Findings), "a transfer for reason 14") {
 		t.Errorf("got findings %v", r.Findings)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"math"
 	"math/big"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -18,6 +20,7 @@ type fine struct {
 	ends     ledger.Time
 	issued   ledger.Time
 	parts    []ledger.UnbondingPart
+	added    ledger.NJ // what it has taken since its issue
 }
 
 // fineFact takes a fact of fines; false for another one.
@@ -284,8 +287,14 @@ func (b *books) fineChanged(e *ledger.Entry, c *ledger.FineChanged) {
 		addUpToMax(b.dollars.mayReturn, "supplier/"+s.name, int64(f.Plan.Taken()))
 	case ledger.FineVoided:
 		b.dollars.mayReturn["supplier/"+s.name] = math.MaxInt64 // the sales take back what the fine had changed
-		give(ledger.ReasonFineReturn, "supplier/"+s.name, f.Plan.FromEarnings)
-		give(ledger.ReasonFineReturn, "stake/"+s.name, f.Plan.FromStake)
+		addedEarnings := min(f.added, f.Plan.FromEarnings)
+		addedStake := f.added - addedEarnings
+		x.ref = fmt.Sprintf("retaken/%d", c.ID)
+		give(ledger.ReasonFineReturn, "supplier/"+s.name, addedEarnings)
+		give(ledger.ReasonFineReturn, "stake/"+s.name, addedStake)
+		x.ref = fmt.Sprintf("fine/%d", c.ID)
+		give(ledger.ReasonFineReturn, "supplier/"+s.name, f.Plan.FromEarnings-addedEarnings)
+		give(ledger.ReasonFineReturn, "stake/"+s.name, f.Plan.FromStake-addedStake)
 		for _, part := range f.parts {
 			if u := &b.stakes.unbondings[part.Unbonding-1]; u.ended {
 				give(ledger.ReasonFineReturn, "supplier/"+s.name, part.Amount)
@@ -295,4 +304,49 @@ func (b *books) fineChanged(e *ledger.Entry, c *ledger.FineChanged) {
 			}
 		}
 	}
+}
+
+// isRetake reports whether a transfer that nothing has announced changes the sources of a fine.
+// Only a bond from outside has a reference of its own.
+func isRetake(t *ledger.Transfer, from string) bool {
+	return t.Reason == ledger.ReasonFine || t.Reason == ledger.ReasonFineReturn || t.Reason == ledger.ReasonBond && t.Ref != "" && from != "external"
+}
+
+// retake records such a transfer, and reports whether it may happen (rule F4): only after a void or a failed
+// payout of the fine's supplier, and within the fine's amount.
+func (b *books) retake(t *ledger.Transfer, from, to string) bool {
+	id, err := strconv.Atoi(strings.TrimPrefix(t.Ref, "retaken/"))
+	if err != nil || id < 1 || id > len(b.stakes.fines) || t.Currency != ledger.JOULE {
+		return false
+	}
+	f, amount := &b.stakes.fines[id-1], ledger.NJ(t.Amount)
+	s := b.stakes.suppliers[f.Plan.Supplier]
+	if s == nil || f.state == ledger.FineVoided {
+		return false
+	}
+	balance, stake := "supplier/"+s.name, "stake/"+s.name
+	payee, lease := "escrow", f.Plan.Lease
+	if f.state == ledger.FineFinal {
+		payee, lease = "treasury", 0
+	}
+	topsUp := t.Reason == ledger.ReasonFine && to == payee && t.Lease == lease && amount <= f.Plan.Amount-f.Plan.Taken()
+	switch {
+	case b.dollars.mayReturn[balance] != math.MaxInt64:
+		return false
+	case topsUp && from == balance:
+		f.Plan.FromEarnings += amount
+		f.added += amount
+	case topsUp && from == stake:
+		f.Plan.FromStake += amount
+		f.added += amount
+	case t.Reason == ledger.ReasonBond && from == balance && to == stake && t.Lease == 0:
+		f.Plan.FromEarnings += amount
+		f.Plan.FromStake -= amount
+	case t.Reason == ledger.ReasonFineReturn && from == stake && to == balance && t.Lease == 0:
+		f.Plan.FromEarnings -= amount
+		f.Plan.FromStake += amount
+	default:
+		return false
+	}
+	return f.Plan.FromEarnings >= 0 && f.Plan.FromStake >= 0
 }

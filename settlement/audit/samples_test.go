@@ -18,7 +18,7 @@ func (w *world) samples() *world {
 		given := slices.ContainsFunc(w.blocks, func(b *wire.Block) bool {
 			return slices.ContainsFunc(b.Envelopes, func(e ledger.Envelope) bool { return e.Command.Kind() == kind })
 		})
-		comesLast := kind >= ledger.KindForget && kind <= ledger.KindHoldingRevision || kind >= ledger.KindOpenCappedLease && kind <= ledger.KindClaimsRevision
+		comesLast := kind >= ledger.KindForget && kind <= ledger.KindHoldingRevision || kind >= ledger.KindOpenCappedLease && kind <= ledger.KindUndoRevision
 		if !given && !comesLast {
 			w.sample(kind)
 		}

@@ -52,7 +52,10 @@ func (w *world) must(ms int) *world {
 
 // fullScript goes on from script, with every kind of entry that there is and
 // every reason for a transfer.
-func fullScript() *world {
+func fullScript() *world { return claimsScript().retakenFines().voidLastFine() }
+
+// claimsScript is the part of fullScript before RevisionUndo.
+func claimsScript() *world {
 	w := script()
 	w.do(&ledger.SetRate{NUSDPerJoule: 50_000_000}, &ledger.Mint{Amount: 500 * usd, Ref: "m3"},
 		&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 50 * usd, Ref: "d3"}).must(10)

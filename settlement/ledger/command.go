@@ -151,10 +151,11 @@ const (
 	KindSetLeaseDeadline       CommandKind = 120
 
 	KindClaimsRevision CommandKind = 121 // a SecondRevision to RevisionClaims
+	KindUndoRevision   CommandKind = 122 // a SecondRevision to RevisionUndo
 
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindClaimsRevision, dimension.LastKind)
+	KindLast = max(KindUndoRevision, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -388,5 +389,6 @@ func descriptions() [KindLast + 1]describer {
 		KindSetLeaseDeadline:       command[SetLeaseDeadline]{apply: (*Ledger).setLeaseDeadline, brief: true, needs: needsNothing},
 
 		KindClaimsRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionClaims} }},
+		KindUndoRevision:   variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionUndo} }},
 	}
 }

@@ -193,6 +193,9 @@ func (l *Ledger) correct(c *Correct) Result {
 	if res := l.checkNotFined(c.Lease, taken); res.Code != CodeOK {
 		return res
 	}
+	if res := l.checkNoWait(l.now, book); taken > 0 && res.Code != CodeOK {
+		return res
+	}
 	claim := l.DollarClaim(supplier).less(taken, le)
 	if book != nil {
 		claim = l.claimOf(book)

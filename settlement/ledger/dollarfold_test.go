@@ -15,7 +15,11 @@ import (
 // overdrawnTrader plays some events. Before them, the supplier has earned 490 JOULE for 49 USD, and has enough
 // other JOULE for every fine. Fines of kind f or F become final at once, and the others stay in escrow.
 func overdrawnTrader(t fataler, events []claimEvent) *trader {
-	s := newTrader(t)
+	return overdrawnTraderAt(t, ledger.RevisionLast, events)
+}
+
+func overdrawnTraderAt(t fataler, revision ledger.Revision, events []claimEvent) *trader {
+	s := newTraderAt(t, revision)
 	s.playAll("L1000 G500000")
 	for _, e := range events {
 		s.play(e)
@@ -78,13 +82,16 @@ func TestM19_ALaterDeductionDoesNotGrowACover(t *testing.T) {
 }
 
 // The fines take all USD before the 131 leases, which begin more periods than the ledger keeps.
+// From RevisionUndo on, the 131 sales wait.
 func TestM20_AFineInEscrowKeepsItsPeriod(t *testing.T) {
 	for _, script := range []string{"X1000 e1000", "X1000 f4000 X125 e4000", "S1 L1000 e2000"} {
-		s := overdrawnTrader(t, parseTrade(script+strings.Repeat(" L1000 S1", 131)))
-		s.wait(8)
-		got := s.recomputedClaim().Dollars
-		if !isNearInUSD(got, 131*48*usd) {
-			t.Errorf("%s: the claim is %d nUSD, want 131 times 48 USD", script, got)
+		for revision, each := range map[ledger.Revision]ledger.NUSD{ledger.RevisionClaims: 48, ledger.RevisionUndo: 49} {
+			s := overdrawnTraderAt(t, revision, parseTrade(script+strings.Repeat(" L1000 S1", 131)))
+			s.wait(8)
+			got := s.recomputedClaim().Dollars
+			if !isNearInUSD(got, 131*each*usd) {
+				t.Errorf("%s, revision %d: the claim is %d nUSD, want 131 times %d USD", script, revision, got, each)
+			}
 		}
 	}
 }

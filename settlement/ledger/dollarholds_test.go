@@ -89,7 +89,9 @@ func TestM20_WhatIsPayableIsNotBlocked(t *testing.T) {
 
 func TestM20_JouleThatIsDueIsNotCalledHeld(t *testing.T) {
 	s := newTrader(t)
-	s.playAll("L1000 S10 L1000 S88 R1 F1 L1000")
+	s.playAll("L1000 S10 L1000 S88 R1 F1")
+	s.wait(1) // a payout waits until the fine is final
+	s.playAll("L1000")
 	if res := s.apply(earningsRequest(s.joules())); !strings.Contains(res.Msg, "the rest is due for sales") {
 		t.Errorf("got %+v", res)
 	}

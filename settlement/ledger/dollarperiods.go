@@ -141,7 +141,8 @@ func (b *claimBook) latest() *claimPeriod { return &b.periods[len(b.periods)-1] 
 
 // dropPeriod fixes the price of the payouts that are smallest for their age, so that tiny payouts can't push a
 // large one out. It merges their period with the next. current is the book with its pending changes.
-func (b *claimBook) dropPeriod(current *claimBook) {
+// The price follows from the earlier periods of basis.
+func (b *claimBook) dropPeriod(current, basis *claimBook) {
 	weight := func(p *claimPeriod) NUSD {
 		return plus(p.payouts.Dollars, worth(int64(p.payouts.Amount), p.highest)) / NUSD(max(1, b.latest().number-p.number))
 	}
@@ -151,18 +152,20 @@ func (b *claimBook) dropPeriod(current *claimBook) {
 	var taken DollarClaim
 	var sold NJ
 	f := claimFold{next: claimPool{released: b.released}}
+	priced := f
 	for i := range len(b.periods) - 1 {
-		p, before := &current.periods[i], f
+		p, before, earlier := &current.periods[i], f, priced
 		f.add(p, false)
+		priced.add(&basis.periods[i], false)
 		isSettled := p.deductions == b.periods[i].deductions && p.cover.isEmpty() && p.uncollected.isEmpty()
 		paysForItself := before.next.payouts.isEmpty() && f.next.payouts.isEmpty() && f.next.released == before.next.released
 		isBetter := least == 0 && keepsOldest || weight(p) < weight(&current.periods[least])
 		if isSettled && paysForItself && isBetter {
 			least = i
-			paid := before
+			paid := earlier
 			paid.add(&b.periods[i], false) // without open sales, which move to the next period
 			taken = paid.last.earned.minus(paid.last.deducted).minus(paid.claim())
-			sold = paid.sold - before.sold
+			sold = paid.sold - earlier.sold
 		}
 	}
 	if least == 0 {
@@ -207,9 +210,10 @@ func (l *Ledger) periodsOf(b *claimBook, id LeaseID) periodSpan {
 }
 
 // period returns one of the book's periods. The next period stands in for one that was dropped.
-func (b *claimBook) period(number uint32) *claimPeriod {
-	i := sort.Search(len(b.periods)-1, func(i int) bool { return b.periods[i].number >= number })
-	return &b.periods[i]
+func (b *claimBook) period(number uint32) *claimPeriod { return &b.periods[b.index(number)] }
+
+func (b *claimBook) index(number uint32) int {
+	return sort.Search(len(b.periods)-1, func(i int) bool { return b.periods[i].number >= number })
 }
 
 func (b *claimBook) apply(c claimChange) {
@@ -221,6 +225,26 @@ func (b *claimBook) apply(c claimChange) {
 	last := b.period(max(c.periods.end, 1) - 1)
 	last.add(c.deductions)
 	last.payouts = last.payouts.plus(c.payout)
+}
+
+// remove takes back the deductions of a change that was applied.
+func (b *claimBook) remove(c claimChange) {
+	only := b.with(nil)
+	for i := range only.periods {
+		only.periods[i].deductions = deductions{}
+	}
+	only.apply(c)
+	for i, taken := range only.periods {
+		p := &b.periods[i]
+		p.takenBack = p.takenBack.minus(taken.takenBack)
+		p.penalties = p.penalties.minus(taken.penalties)
+		p.uncollected = p.uncollected.minus(taken.uncollected)
+	}
+}
+
+// upTo returns the book that ends with a span's last period. The two books share their periods.
+func (b *claimBook) upTo(s periodSpan) *claimBook {
+	return &claimBook{periods: b.periods[:b.index(s.end-1)+1], released: b.released}
 }
 
 // with returns a copy of the book that has some more changes.

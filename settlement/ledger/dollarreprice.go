@@ -80,7 +80,11 @@ func (l *Ledger) claimOf(b *claimBook) DollarClaim {
 func (l *Ledger) saveBook(b *claimBook) {
 	b.requests = l.openRequests(b)
 	if len(b.periods) > claimPeriodsMax {
-		b.dropPeriod(l.withPending(b))
+		basis := b // what is open may still be undone
+		if !l.follows(RevisionUndo) {
+			basis = l.withPending(b)
+		}
+		b.dropPeriod(l.withPending(b), basis)
 	}
 	current := l.withPending(b)
 	payouts := current.fold().last.payouts

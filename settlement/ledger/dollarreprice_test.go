@@ -2,6 +2,7 @@ package ledger_test
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -41,6 +42,8 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		two   = "L1000 L125 "
 		three = "L1000 L125 L500 "
 	)
+	// From RevisionUndo on, one of the two orders is impossible.
+	waiting := []string{"a sale that moves to a later period", "a payout beside a stake in escrow", "the same, corrected first"}
 	for name, c := range map[string]struct {
 		start, one, other string
 		cents             int64 // of the claim in the end
@@ -81,14 +84,22 @@ func TestM20_TheseOrdersGiveTheSame(t *testing.T) {
 		"a cheap fine after a correction":     {"L1000 X125 ", "C1 f3920", "R1 F1 f3840", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			one, other := trade(t, parseTrade(c.start+c.one)), trade(t, parseTrade(c.start+c.other))
-			if len(one.refusals) > 0 || len(other.refusals) > 0 {
-				t.Fatalf("these stories were refused: %v and %v", one.refusals, other.refusals)
-			}
-			got, want := one.wealth(), other.wealth()
-			want.treasuryJoule = got.treasuryJoule // a report's fine goes to the customer
-			if !got.isNear(want) || (got.claimUSD+100)/cent != c.cents {
-				t.Errorf("got %+v and %+v, want a claim of %d cents in both", got, want, c.cents)
+			for _, revision := range []ledger.Revision{ledger.RevisionClaims, ledger.RevisionUndo} {
+				one, other := tradeAt(t, revision, parseTrade(c.start+c.one)), tradeAt(t, revision, parseTrade(c.start+c.other))
+				if revision == ledger.RevisionUndo && slices.Contains(waiting, name) {
+					if one.waits+other.waits != 1 {
+						t.Errorf("%d and %d events had to wait, want one in all", one.waits, other.waits)
+					}
+					continue
+				}
+				if len(one.refusals) > 0 || len(other.refusals) > 0 {
+					t.Fatalf("revision %d: these stories were refused: %v and %v", revision, one.refusals, other.refusals)
+				}
+				got, want := one.wealth(), other.wealth()
+				want.treasuryJoule = got.treasuryJoule // a report's fine goes to the customer
+				if !got.isNear(want) || (got.claimUSD+100)/cent != c.cents {
+					t.Errorf("revision %d: got %+v and %+v, want a claim of %d cents in both", revision, got, want, c.cents)
+				}
 			}
 		})
 	}

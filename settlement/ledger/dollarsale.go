@@ -55,7 +55,7 @@ func (l *Ledger) dollarAccount(id SupplierID) AccountID {
 // payable, and that no fine in escrow would take. Held earnings can't be sold, even if the stake covers their hold.
 func (l *Ledger) PayableDollars(now Time, id SupplierID) NUSD {
 	claim := l.DollarClaim(id)
-	if claim.Dollars == 0 || l.Suspended(id) {
+	if claim.Dollars == 0 || l.Suspended(id) || l.PayoutsWait(now, id) != "" {
 		return 0
 	}
 	if b := l.bookOf(id); b != nil {
@@ -83,6 +83,9 @@ func (l *Ledger) checkPayableDollars(id SupplierID, amount NUSD) Result {
 		return Result{}
 	}
 	if res := l.checkNotSuspended(id); res.Code != CodeOK {
+		return res
+	}
+	if res := l.checkNoWait(l.now, l.bookOf(id)); res.Code != CodeOK {
 		return res
 	}
 	if !l.dollarPayouts && claim.Dollars == 0 {
@@ -187,7 +190,7 @@ func (l *Ledger) endSale(w *Withdrawal) {
 	default:
 		l.setClaim(id, l.DollarClaim(id).plus(returned))
 	}
-	l.settleBook(b, anyAmount)
+	l.settleUndone(b, undone{supplier: id, began: w.Requested})
 }
 
 // blockedSale says why a supplier's open withdrawals in USD must wait, or returns "".

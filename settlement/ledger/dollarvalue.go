@@ -76,6 +76,8 @@ type fineValue struct {
 	periods   periodSpan
 	granted   NJ // earnings that one correction took and another gave back, so that they have no claim
 	leasePaid NJ // what a reported lease had earned when the fine was issued
+
+	Issue fineIssue // not in Fields: snapshots have it from RevisionUndo on
 }
 
 // Fields implements Lister.

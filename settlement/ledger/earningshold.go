@@ -259,7 +259,7 @@ func (l *Ledger) beyondHolds(id SupplierID, held NJ) NJ {
 // Payable returns how much of its balance a supplier may withdraw at a time. Requests and automatic
 // payouts in JOULE go by it.
 func (l *Ledger) Payable(now Time, id SupplierID) NJ {
-	if !l.suppliers.has(int(id)) || l.Suspended(id) {
+	if !l.suppliers.has(int(id)) || l.Suspended(id) || l.PayoutsWait(now, id) != "" {
 		return 0
 	}
 	balance := NJ(l.balance(l.suppliers.get(int(id)).joule))
@@ -273,6 +273,9 @@ func (l *Ledger) checkPayable(id SupplierID, amount int64) Result {
 		return Result{}
 	}
 	if res := l.checkNotSuspended(id); res.Code != CodeOK {
+		return res
+	}
+	if res := l.checkNoWait(l.now, l.bookOf(id)); res.Code != CodeOK {
 		return res
 	}
 	held := l.heldEarnings(l.now, id)

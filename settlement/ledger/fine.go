@@ -369,6 +369,10 @@ func (l *Ledger) issue(id FineID, plan FinePlan, approved string) {
 		l.reprice(book, l.planFineRepricing(&plan, l.now)) // planSources has counted on the same
 		f.FromClaim = l.valueFine(book, &plan, l.now)
 	}
+	if book != nil && l.follows(RevisionUndo) {
+		balance := NJ(l.balance(l.suppliers.get(int(plan.Supplier)).joule))
+		f.FromClaim.Issue = fineIssue{periods: onlyPeriod(book.latest().number), left: balance - plan.FromEarnings + book.sold}
+	}
 	if le := l.reportedLease(f); le != nil && l.follows(RevisionClaims) {
 		f.FromClaim.leasePaid = le.Paid
 	}
@@ -463,11 +467,15 @@ func (l *Ledger) voidFine(c *VoidFine) Result {
 	if res.Code != CodeOK {
 		return res
 	}
+	voided := undone{supplier: f.Plan.Supplier, began: f.Issued, toBalance: f.Plan.FromEarnings, toStake: f.Plan.FromStake}
+	if f.State == FineProposedState {
+		voided.began = l.now // it has taken nothing
+	}
 	l.cancelEnd(f)
 	f.State, f.By, f.ByWhy, f.Ends = FineVoided, c.Operator, c.Why, l.now
 	l.note(&FineChanged{ID: c.Fine, State: f.State, By: c.Operator, Why: c.Why, FinalAt: f.Ends})
 	l.returnFine(f)
-	l.settleBook(l.bookOf(f.Plan.Supplier), anyAmount)
+	l.settleUndone(l.bookOf(f.Plan.Supplier), voided)
 	return Result{ID: uint64(c.Fine)}
 }
 
@@ -478,9 +486,14 @@ func (l *Ledger) returnFine(f *Fine) {
 	}
 	s := l.suppliers.get(int(f.Plan.Supplier))
 	escrow := l.escrowAccount()
-	t := Transfer{Reason: ReasonFineReturn, Lease: f.Plan.Lease, Ref: ref("fine", f.ID)}
-	l.moveSome(t, escrow, s.joule, f.Plan.FromEarnings)
-	l.moveSome(t, escrow, s.stake, f.Plan.FromStake)
+	t := Transfer{Reason: ReasonFineReturn, Lease: f.Plan.Lease, Ref: retakenRef(f.ID)}
+	addedEarnings := min(f.FromClaim.Issue.added, f.Plan.FromEarnings)
+	addedStake := f.FromClaim.Issue.added - addedEarnings
+	l.moveSome(t, escrow, s.joule, addedEarnings)
+	l.moveSome(t, escrow, s.stake, addedStake)
+	t.Ref = ref("fine", f.ID)
+	l.moveSome(t, escrow, s.joule, f.Plan.FromEarnings-addedEarnings)
+	l.moveSome(t, escrow, s.stake, f.Plan.FromStake-addedStake)
 	for _, part := range f.Parts {
 		if u := l.unbondings.edit(int(part.Unbonding)); u.Ended {
 			l.moveSome(t, escrow, s.joule, part.Amount)

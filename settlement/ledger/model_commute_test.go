@@ -21,6 +21,7 @@ type trader struct {
 	fines       map[int]ledger.FineID       // by story
 	withdrawals map[int]ledger.WithdrawalID // by story
 	refusals    map[int]bool                // by story
+	waits       int                         // how many of the refusals said to try again
 	wallMs      map[ledger.LeaseID]uint64
 }
 
@@ -73,6 +74,9 @@ func (s *trader) try(e claimEvent, cmd ledger.Command) uint64 {
 	res := s.apply(cmd)
 	if res.Code != ledger.CodeOK {
 		s.refusals[e.story] = true
+	}
+	if isWait(res) {
+		s.waits++
 	}
 	return res.ID
 }
@@ -153,8 +157,10 @@ func (s *trader) playPayout(e claimEvent) {
 }
 
 // trade buys a stake, plays events, each after a restore, and waits until the fines are final.
-func trade(t fataler, events []claimEvent) *trader {
-	s := newTrader(t)
+func trade(t fataler, events []claimEvent) *trader { return tradeAt(t, ledger.RevisionLast, events) }
+
+func tradeAt(t fataler, revision ledger.Revision, events []claimEvent) *trader {
+	s := newTraderAt(t, revision)
 	s.stakeBought(tradersStake)
 	for _, e := range events {
 		s.play(e)
@@ -394,7 +400,17 @@ func TestM18_PayoutsDuringAHoldLeaveEnoughForItsCorrection(t *testing.T) {
 				s.payOut(earningsRequest(amount))
 			}
 		}
-		s.must(s.correction(s.leases[held], jouleAt(rates[held], 49)))
+		correction := s.correction(s.leases[held], jouleAt(rates[held], 49))
+		res := s.apply(correction)
+		if isWait(res) {
+			for id := range s.l.WithdrawalCount() {
+				s.apply(&ledger.ConfirmWithdrawal{Withdrawal: id + 1, Ref: "out"})
+			}
+			res = s.apply(correction)
+		}
+		if res.Code != ledger.CodeOK {
+			t.Fatalf("the correction is refused: %s", res.Msg)
+		}
 	})
 }
 

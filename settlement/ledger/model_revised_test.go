@@ -12,7 +12,7 @@ import (
 
 // revisions are in the order in which they were released.
 var revisions = []ledger.Command{&ledger.ReviseRules{}, &ledger.SecondRevision{Unamended: true}, &ledger.SecondRevision{WithoutHolds: true},
-	ledger.RevisionHolds.Command(), ledger.RevisionDollars.Command(), ledger.RevisionClaims.Command()}
+	ledger.RevisionHolds.Command(), ledger.RevisionDollars.Command(), ledger.RevisionClaims.Command(), ledger.RevisionUndo.Command()}
 
 // revise applies any revision: it may repeat an older one, or skip some.
 func (d *driver) revise() {

@@ -152,6 +152,7 @@ func (l *Ledger) restoreFine(id FineID, f *Fine) error {
 		ok = ok && known && u.Supplier == p.Supplier && part.Amount > 0
 	}
 	ok = ok && areValid(f.FromClaim.earnings, f.FromClaim.penalty) && f.FromClaim.granted >= 0 && f.FromClaim.shares.isValid()
+	ok = ok && f.FromClaim.Issue.added >= 0 && f.FromClaim.Issue.added <= p.FromEarnings+p.FromStake
 	switch {
 	case !ok, f.ID != id, f.State < FineProposedState, f.State > FineLapsed, !f.issued() && f.Issued != 0, f.Issued < 0, f.Issued > l.now,
 		f.Case.Lease != 0 && !l.everHad(f.Case.Lease), p.Customer > l.CustomerCount(), p.Remedy > 0 && p.Customer == 0,

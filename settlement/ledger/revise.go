@@ -42,8 +42,14 @@ const (
 	// RevisionClaims makes a supplier's USD independent of the order of sales, holds, corrections and fines (rule M20).
 	RevisionClaims Revision = 6
 
+	// RevisionUndo adds these, so that a voided fine or a returned payout leaves no trace (rule M20):
+	//   - new payouts and corrections wait while an overdrawn claim has an open fine or payout;
+	//   - JOULE that comes back first pays the fines that were issued meanwhile (rule F4);
+	//   - no open fine or payout counts in a price that the ledger fixes.
+	RevisionUndo Revision = 7
+
 	// RevisionLast is the newest revision that this version knows.
-	RevisionLast = RevisionClaims
+	RevisionLast = RevisionUndo
 )
 
 var revisionKinds = [RevisionLast + 1]CommandKind{
@@ -53,6 +59,7 @@ var revisionKinds = [RevisionLast + 1]CommandKind{
 	RevisionHolds:      KindHoldingRevision,
 	RevisionDollars:    KindDollarRevision,
 	RevisionClaims:     KindClaimsRevision,
+	RevisionUndo:       KindUndoRevision,
 }
 
 // Command returns the command that brings a ledger to the revision.

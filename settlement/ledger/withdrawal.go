@@ -317,8 +317,9 @@ func (l *Ledger) endWithdrawal(id WithdrawalID, state WithdrawalState, text stri
 	l.endSale(w)
 	if state == WithdrawalConfirmed {
 		l.trimClaim(w.Account, w.Amount, w)
-	} else {
-		l.settleBook(l.bookOfBalance(w.Account), anyAmount)
+	} else if party, _ := l.Owner(w.Account); party == PartySupplier && w.Currency == JOULE {
+		supplier := l.supplierOf(w.Account)
+		l.settleUndone(l.bookOf(supplier), undone{supplier: supplier, began: w.Requested, toBalance: NJ(w.Amount)})
 	}
 	return Result{ID: uint64(id)}
 }

@@ -166,7 +166,8 @@ func TestForms(t *testing.T) {
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps and reports",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports and locations",
 		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations and dollars",
-		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations, dollars and repriced sales"} {
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations, dollars and repriced sales",
+		"state with extra dimensions, orders, web sessions, memos, started payouts, scoped keys, a market, forgetting, the amendment, held earnings, caps, reports, locations, dollars, repriced sales and retaken fines"} {
 		st := fullState()
 		st.Revised = name != "state"
 		st.Amended = strings.Contains(name, "amendment")
@@ -203,6 +204,9 @@ func TestForms(t *testing.T) {
 		if strings.Contains(name, "repriced") {
 			st.LaterRevision = ledger.RevisionClaims
 			st.ClaimBooks = slices.Grow(st.ClaimBooks, 1)[:1] // the audit's kept snapshot pins the unexported fields
+		}
+		if strings.Contains(name, "retaken") {
+			st.LaterRevision = ledger.RevisionUndo
 		}
 		if !strings.Contains(name, "started") {
 			st.StartedPayouts = nil

@@ -48,6 +48,7 @@ const (
 	snapshotLocated  = 18 // adds hosts' locations
 	snapshotDollars  = 19 // adds the number of the revision, claims and sales for USD, suspended suppliers, standbys' caps and leases' deadlines
 	snapshotClaims   = 20 // adds leases' unclaimed earnings, and the periods of suppliers' claims
+	snapshotUndo     = 21 // adds what fines found when they were issued
 )
 
 // ErrSnapshotDigest is returned for a snapshot whose bytes are not those that
@@ -195,9 +196,9 @@ func (s *snapshotReader) read() (*ledger.Ledger, []byte, error) {
 		return nil, nil, fmt.Errorf("magic is %q, want %q", magic[:len(snapshotMagic)], snapshotMagic)
 	}
 	version := magic[len(snapshotMagic)]
-	if version < snapshotVersion || version > snapshotClaims {
+	if version < snapshotVersion || version > snapshotUndo {
 		return nil, nil, &DecodeError{What: "snapshot", Field: "version", Offset: len(snapshotMagic),
-			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotClaims), err: ErrUnknownVersion}
+			Reason: fmt.Sprintf("got %d, want %d to %d", version, snapshotVersion, snapshotUndo), err: ErrUnknownVersion}
 	}
 	st := new(ledger.State)
 	c := contentsOf(st, version)

@@ -10,6 +10,8 @@ import (
 // versionOf is the version that a state needs.
 func versionOf(st *ledger.State) byte {
 	switch {
+	case st.LaterRevision >= ledger.RevisionUndo:
+		return snapshotUndo
 	case st.LaterRevision >= ledger.RevisionClaims:
 		return snapshotClaims
 	case st.LaterRevision != 0, len(st.Deadlines) > 0:
@@ -141,6 +143,9 @@ func contentsOf(st *ledger.State, version byte) *contents {
 			v.Report.Fields(f)
 			if version >= snapshotClaims {
 				v.FromClaim.Fields(f)
+			}
+			if version >= snapshotUndo {
+				v.FromClaim.Issue.Fields(f)
 			}
 		}
 		extraLease = func(x *ledger.ExtraLease, f *ledger.Fields) {

@@ -226,7 +226,7 @@ func TestTheNextNumbersAreUnknown(t *testing.T) {
 		t.Errorf("entry %d: got %v, want ErrUnknownVersion", block[at], err)
 	}
 	snapshot := snapshotOf(t, ledger.New(), nil)
-	for _, other := range []byte{snapshot[8] - 1, snapshot[8] + 18} { // those between are of ledgers that use later features
+	for _, other := range []byte{snapshot[8] - 1, snapshot[8] + 19} { // those between are of ledgers that use later features
 		snapshot[8] = other
 		if _, _, err := wire.ReadSnapshot(bytes.NewReader(snapshot)); !errors.Is(err, wire.ErrUnknownVersion) {
 			t.Errorf("snapshot version %d: got %v, want ErrUnknownVersion", other, err)
