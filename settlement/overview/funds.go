@@ -27,6 +27,7 @@ func (o *Overview) Funds(ctx context.Context, name string) (*joulev1.SupplierFun
 		account, _ := l.AccountByName("supplier/"+name, ledger.JOULE)
 		out.PayableNj, out.BondedNj, out.UnbondingNj = int64(l.Payable(now, s.ID)), int64(stake.Bonded), int64(stake.Unbonding)
 		out.HeldNj, out.Holds = account.Balance-out.PayableNj, earningsHolds(l, now, s.ID)
+		out.PayoutsWait = l.PayoutsWait(now, s.ID)
 		inUSD, _ := l.AccountByName("supplier/"+name, ledger.USD)
 		var requestedNUSD int64
 		for _, id := range q.withdrawals {

@@ -43,3 +43,19 @@ func TestCustomerHearsOfEndedRuns(t *testing.T) {
 		"run_failed true The run bad has not succeeded: its exit code is 3.",
 		"run_failed false The run unstarted has not succeeded: no 'such' image.")
 }
+
+func TestFundsSayWhyPayoutsWait(t *testing.T) {
+	w := newWorld(t)
+	w.l.Apply(w.ms(), &ledger.Envelope{Command: ledger.RevisionLast.Command()})
+	w.do(&ledger.SetDollarPayouts{On: true})
+	lease := w.open(ledger.OpenLease{Host: "h1", Job: "web"})
+	w.run(lease, time.Minute, true)
+	fine, _ := w.l.Fine(ledger.FineID(w.do(&ledger.ReportLease{Lease: lease, Customer: "acme", Why: "zeros"})))
+	if got := must(w.o.Funds(t.Context(), "lab")).PayoutsWait; got != "" {
+		t.Errorf("after a report: got %q", got)
+	}
+	w.do(&ledger.ProposeFine{FineCase: fine.Case, Operator: "ann", Why: "w"}, &ledger.ApproveFine{Fine: fine.ID, Operator: "bob"})
+	if got := must(w.o.Funds(t.Context(), "lab")).PayoutsWait; !strings.Contains(got, "try again once fine 1 is voided") {
+		t.Errorf("after its fine: got %q", got)
+	}
+}

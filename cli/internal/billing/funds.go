@@ -35,6 +35,9 @@ func writeFunds(w io.Writer, f *joulev1.SupplierFunds) error {
 	if err == nil && f.Dollars != nil {
 		err = writeDollars(w, f.Dollars)
 	}
+	if err == nil && f.PayoutsWait != "" {
+		_, err = fmt.Fprintf(w, "waiting:     %s\n", f.PayoutsWait)
+	}
 	if err != nil || len(f.Holds) == 0 {
 		return err
 	}

@@ -395,7 +395,8 @@ type SupplierFunds struct {
 	UnbondingNj   int64                  `protobuf:"varint,6,opt,name=unbonding_nj,json=unbondingNj,proto3" json:"unbonding_nj,omitempty"`
 	HeldNj        int64                  `protobuf:"varint,7,opt,name=held_nj,json=heldNj,proto3" json:"held_nj,omitempty"` // in the balance, but not payable: the holds, less what the stake covers
 	Holds         []*EarningsHold        `protobuf:"bytes,8,rep,name=holds,proto3" json:"holds,omitempty"`
-	Dollars       *DollarFunds           `protobuf:"bytes,9,opt,name=dollars,proto3,oneof" json:"dollars,omitempty"` // absent: payouts in USD are off, and the supplier has no claim
+	Dollars       *DollarFunds           `protobuf:"bytes,9,opt,name=dollars,proto3,oneof" json:"dollars,omitempty"`                       // absent: payouts in USD are off, and the supplier has no claim
+	PayoutsWait   string                 `protobuf:"bytes,10,opt,name=payouts_wait,json=payoutsWait,proto3" json:"payouts_wait,omitempty"` // why nothing is payable yet, and when to try again; empty: payouts don't wait
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,6 +492,13 @@ func (x *SupplierFunds) GetDollars() *DollarFunds {
 		return x.Dollars
 	}
 	return nil
+}
+
+func (x *SupplierFunds) GetPayoutsWait() string {
+	if x != nil {
+		return x.PayoutsWait
+	}
+	return ""
 }
 
 // DollarFunds is what a supplier can get in USD instead. It sells JOULE at the exchange rate at which it was earned.
@@ -961,7 +969,7 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12#\n" +
 	"\rwithdrawal_id\x18\x02 \x01(\rR\fwithdrawalId\"5\n" +
 	"\x17GetSupplierFundsRequest\x12\x1a\n" +
-	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\xd2\x02\n" +
+	"\bsupplier\x18\x01 \x01(\tR\bsupplier\"\xf5\x02\n" +
 	"\rSupplierFunds\x12\x1d\n" +
 	"\n" +
 	"payable_nj\x18\x01 \x01(\x03R\tpayableNj\x12!\n" +
@@ -972,7 +980,9 @@ const file_joule_v1_payout_proto_rawDesc = "" +
 	"\funbonding_nj\x18\x06 \x01(\x03R\vunbondingNj\x12\x17\n" +
 	"\aheld_nj\x18\a \x01(\x03R\x06heldNj\x12,\n" +
 	"\x05holds\x18\b \x03(\v2\x16.joule.v1.EarningsHoldR\x05holds\x124\n" +
-	"\adollars\x18\t \x01(\v2\x15.joule.v1.DollarFundsH\x00R\adollars\x88\x01\x01B\n" +
+	"\adollars\x18\t \x01(\v2\x15.joule.v1.DollarFundsH\x00R\adollars\x88\x01\x01\x12!\n" +
+	"\fpayouts_wait\x18\n" +
+	" \x01(\tR\vpayoutsWaitB\n" +
 	"\n" +
 	"\b_dollars\"\x91\x01\n" +
 	"\vDollarFunds\x12!\n" +
