@@ -135,6 +135,16 @@ func TestF4_AnOpenPayoutNeitherDelaysNorDodgesAFine(t *testing.T) {
 	}
 }
 
+// Release 0.7 let that happen, and its journals must replay.
+func TestF4_ACancelledPayoutEscapesAFineBeforeTheRevision(t *testing.T) {
+	s := newTraderAt(t, ledger.RevisionClaims)
+	s.must(&ledger.SetDollarPayouts{On: false})
+	s.playWords(strings.Fields("L1000 j490 f400 N490"))
+	if got := s.outcome(); got.payableJoule != 490*joule {
+		t.Errorf("got %v, want 490 JOULE", got)
+	}
+}
+
 func TestM20_OnlyAnOverdrawnClaimWaits(t *testing.T) {
 	for name, script := range map[string]string{
 		"reports":                    "L1000 S49 L1000 R2 L1000 R1 L1000 R3 L1000 L1000",
