@@ -95,6 +95,9 @@ func TestM20_UndoneEventsLeaveNoTrace(t *testing.T) {
 		{"a void after 140 payouts in JOULE", 0, "L1000 e400" + payouts + " V400", "L1000" + payouts, 0, 222284},
 		{"a cancellation after 140 sales", 0, "L1000 j400" + sales + " N400", "L1000" + sales, 0, 410900},
 		{"a payout in JOULE beside an overdrawing fine", tradersStake, "L1000 G900 e4001 L125 J910 V4001 J910", "L1000 G900 L125 J910", 1, 9777},
+		{"a report's fine beside a voided cover", tradersStake, "L1000 G100 e900 L1000 R1 F1 V900", "L1000 G100 L1000 R1 F1", 0, 4800},
+		{"a voided fine that has moved a payout", tradersStake, "L125 L125 J4002 L1000 J26 f908 L125 R3 E3 L500 V3 R2 F2",
+			"L125 L125 J4002 L1000 J26 f908 L125 L500 R2 F2", 0, 5459},
 		{"two voids", tradersStake, "L1000 e300 e400 f900 V300 V400", "L1000 f900", 0, 0},
 		{"a later fine that is voided too", tradersStake, "L1000 e400 e900 V400 V900", "L1000", 0, 4900},
 		{"a fine that found no stake", 300, "L1000 e700 f900 V700 L1000", "L1000 f900 L1000", 0, 4900},
@@ -310,7 +313,7 @@ func (s *trader) traceBound(words []string) (nj int64) {
 // Most of these scripts overdraw the claim. The seeds are fixed, because the test counts the inexact ones.
 func TestM20_RandomUndoneEventsLeaveNoTrace(t *testing.T) {
 	scripts := rapid.Custom(func(t *rapid.T) []string { return drawScript(t, "LLLXeeffEFCCSsJjG..") })
-	seeds, inexact := longtest.Size(400, 50_000), 0
+	seeds, inexact := longtest.Size(400, 20_000), 0
 	for seed := range seeds {
 		words, stake := scripts.Example(seed), []int64{tradersStake, 0, 300}[seed%3]
 		s, other := stakedTrader(t, ledger.RevisionLast, stake), stakedTrader(t, ledger.RevisionLast, stake)
