@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -50,6 +51,23 @@ var transientCodes = []string{"RequestTimeout", "BadDigest", "IncompleteBody", "
 func (r *Refusal) IsTransient() bool {
 	return r.Status >= http.StatusInternalServerError || r.Status == http.StatusTooManyRequests ||
 		r.Status == http.StatusRequestTimeout || slices.Contains(transientCodes, r.Code)
+}
+
+// IsFull reports whether the store says that it has no room, or that the bucket is at its quota.
+func (r *Refusal) IsFull() bool {
+	return r.Status == http.StatusInsufficientStorage || strings.HasSuffix(r.Code, "QuotaExceeded")
+}
+
+// ErrNoWrites is the likely cause of a failed write.
+var ErrNoWrites = errors.New("the store is full or refuses writes")
+
+// ExplainWrite adds ErrNoWrites to the answers that a full store gives to a write.
+func ExplainWrite(err error) error {
+	refusal, is := errors.AsType[*Refusal](err)
+	if is && (refusal.IsFull() || refusal.Status == http.StatusInternalServerError) {
+		return fmt.Errorf("%w: %w", ErrNoWrites, err)
+	}
+	return err
 }
 
 // RefusalOf reads an error response.

@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -10,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/hashicorp/hcl/v2"
 	"github.com/hashicorp/hcl/v2/hclsimple"
 
 	"github.com/joulecloud/joule/internal/appcontrol"
@@ -117,6 +119,10 @@ func Load(path string) (Config, error) {
 	text, err := textfile.ReadConfig(path, textfile.ConfigMax)
 	if err == nil {
 		err = hclsimple.Decode(path, text, nil, &cfg)
+	}
+	if faults, is := errors.AsType[hcl.Diagnostics](err); is && faults[0].Summary == "Unsuitable value type" { // HCL names only the place
+		line := strings.Split(string(text), "\n")[faults[0].Subject.Start.Line-1]
+		err = fmt.Errorf("%.100q: %w", strings.TrimSpace(line), err)
 	}
 	if err != nil {
 		return cfg, fmt.Errorf("read configuration: %w", err)

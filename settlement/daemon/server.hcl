@@ -153,6 +153,7 @@ history {
 volumes {
   quota_gib = 100               # of each customer
   quotas    = { acme = 2000 }   # an example of exceptions
+  total_gib = 5000              # an example: of all customers together; no limit by default
   keep      = "168h"            # how long an earlier snapshot, or a run's fetched results, stay
 
   download_gib = 1000             # an example: of each customer in a month; no limit by default

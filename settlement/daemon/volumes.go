@@ -17,6 +17,7 @@ import (
 type VolumesConfig struct {
 	QuotaGiB *int           `hcl:"quota_gib,optional"` // 100
 	Quotas   map[string]int `hcl:"quotas,optional"`    // in GiB, by customer
+	TotalGiB *int           `hcl:"total_gib,optional"` // of all customers; no limit
 	Keep     string         `hcl:"keep,optional"`      // 168h
 	S3       S3Config       `hcl:"s3,block"`
 
@@ -42,6 +43,11 @@ func (c *VolumesConfig) read() (*volumes.Store, error) {
 	for customer, gib := range c.Quotas {
 		checkQuota("quotas."+customer, gib)
 	}
+	var total *uint64
+	if c.TotalGiB != nil {
+		checkQuota("total_gib", *c.TotalGiB)
+		total = new(uint64(*c.TotalGiB) << 30)
+	}
 	if c.DownloadGiB != nil {
 		checkQuota("download_gib", *c.DownloadGiB)
 	}
@@ -59,7 +65,7 @@ func (c *VolumesConfig) read() (*volumes.Store, error) {
 		}
 		return uint64(usual) << 30
 	}
-	return &volumes.Store{Endpoint: s3.Endpoint, Client: s3.Client, Prefix: s3.Prefix, Quota: quota, DownloadLimit: c.downloadLimit, Keep: keep}, errors.Join(errs...)
+	return &volumes.Store{Endpoint: s3.Endpoint, Client: s3.Client, Prefix: s3.Prefix, Quota: quota, Total: total, DownloadLimit: c.downloadLimit, Keep: keep}, errors.Join(errs...)
 }
 
 func (c *VolumesConfig) downloadLimit(customer string) (bytes uint64, isLimited bool) {

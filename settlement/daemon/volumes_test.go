@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -66,5 +67,21 @@ func TestV1_FollowersLeaveTheCatalogToTheLeader(t *testing.T) {
 	closed := must(api.CloseCustomer(ctx, &joulev1.CloseCustomerRequest{Key: "4", Customer: "leaver", Why: "leaves", UsdTo: "x"}))
 	if !slices.Equal(closed.Volumes, []string{"v0", "v1", "v2"}) {
 		t.Errorf("closing the account gives %v, want its volumes", closed)
+	}
+}
+
+func TestV7_TheLimitInTheConfiguration(t *testing.T) {
+	block := func(line string) (Config, error) {
+		return load(t, "data_dir = \"/data\"\nvolumes {\n"+line+"\ns3 {\nurl = \"https://s3.test/b\"\naccess_key = \"id\"\nsecret_key_file = \"/key\"\n}\n}")
+	}
+	for value, want := range map[string]string{"-1": "got -1", "2000000": "got 2000000", "0.5": "= 0.5", `"1TB"`: "1TB"} {
+		if _, err := block("total_gib = " + value); !strings.Contains(fmt.Sprint(err), "total_gib") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v", value, err)
+		}
+	}
+	for line, want := range map[string]*uint64{"": nil, "total_gib = 0": new(uint64(0)), "total_gib = 3": new(uint64(3 << 30))} {
+		if got := must(must(block(line)).Volumes.read()).Total; !reflect.DeepEqual(got, want) {
+			t.Errorf("%q: got %v", line, got)
+		}
 	}
 }

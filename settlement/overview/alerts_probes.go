@@ -38,7 +38,7 @@ func (o *Overview) volumesProbe() error {
 func (o *Overview) volumesProbeAlert(a *alerts) {
 	if err := o.volumesProbe(); err != nil {
 		a.add(codeVolumesFail, critical, about("servers"), "Volumes fail their probe on "+o.src.Server+": "+phrase(err.Error())+".",
-			"Check the `volumes` block in its server.hcl, and that the key can write, read, list and delete in that bucket. Runs that wait for their files are billed.")
+			"Check the `volumes` block in its server.hcl, that the bucket has room, and that the key can write, read, list and delete there. Runs that wait for their files are billed.")
 	}
 }
 

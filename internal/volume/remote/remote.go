@@ -14,6 +14,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -132,10 +133,11 @@ func get(ctx context.Context, c *presigned.Client, o volume.Object, offset uint3
 }
 
 func put(ctx context.Context, c *presigned.Client, o volume.Object, data []byte) error {
-	return c.Do(ctx, presigned.Call{
+	err := c.Do(ctx, presigned.Call{
 		Request: &joulev1.BucketRequest{Operation: joulev1.BucketOperation_BUCKET_OPERATION_PUT, Name: o.String()},
 		Header:  http.Header{"Content-Md5": {base64.StdEncoding.EncodeToString(o.MD5[:])}},
 		Body:    data, Receive: func(*http.Response, string) error { return nil }})
+	return bucket.ExplainWrite(err)
 }
 
 // Manifest downloads a snapshot's manifest. That of nil is empty.

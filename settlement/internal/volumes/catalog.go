@@ -29,6 +29,8 @@ const singleObjectVersion, journalVersion = 1, 2
 type Error struct {
 	Reason  joulev1.ErrorReason
 	Message string
+
+	isFull bool // the bucket itself has said so
 }
 
 func (e *Error) Error() string { return e.Message }
@@ -45,7 +47,7 @@ const (
 )
 
 func refuse(reason joulev1.ErrorReason, format string, args ...any) error {
-	return &Error{reason, fmt.Sprintf(format, args...)}
+	return &Error{Reason: reason, Message: fmt.Sprintf(format, args...)}
 }
 
 // Store is safe for concurrent use, also by several servers.
@@ -54,6 +56,7 @@ type Store struct {
 	Client   func() (*bucket.Client, error)
 	Prefix   string // "", or ends with a slash
 	Quota    func(customer string) uint64
+	Total    *uint64       // the most that all customers together may store; nil: no limit
 	Keep     time.Duration // how long a snapshot stays after it was last needed
 
 	// DownloadLimit returns the bytes that may be signed for a customer in a month.
@@ -69,8 +72,9 @@ type Store struct {
 	LiveMounts func(context.Context) (map[string][]string, error)
 	Log        *slog.Logger
 
-	queues sync.Map    // a *queue for each owner
-	meters sync.Map    // a *downloadMeter for each owner
+	queues sync.Map // a *queue for each owner
+	meters sync.Map // a *downloadMeter for each owner
+	tally  tally
 	probed atomic.Bool // the bucket is known to honour conditions
 
 	guards  atomic.Pointer[bucket.Guards] // nil: the bucket hasn't passed its probe

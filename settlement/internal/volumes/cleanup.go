@@ -19,6 +19,7 @@ const cleanUpEvery = 5 * time.Minute
 // Run is a duty of the leader. It expires snapshots, and deletes the objects that none needs.
 func (s *Store) Run(ctx context.Context) {
 	defer s.queues.Clear() // frees the catalogs
+	s.tally.readAt.Clear() // another leader may have changed them
 	for {
 		select {
 		case <-ctx.Done():
@@ -55,6 +56,9 @@ func (s *Store) cleanUpCatalog(ctx context.Context, owner string, live map[strin
 		seen, untidy = c, c.expire(s.Keep, live[c.Namespace])
 		return nil
 	})
+	if isBucketFault(err) && len(untidy) > 0 && s.UsesJournal() { // a full bucket needs the deletions most
+		return errors.Join(err, s.removeWithMark(ctx, owner, &removal{}, func(*catalog) error { return nil }))
+	}
 	if err != nil {
 		return err
 	}

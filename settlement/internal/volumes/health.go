@@ -44,6 +44,10 @@ func (s *Store) Watch(ctx context.Context) {
 func (s *Store) checkHealth(ctx context.Context, object string) error {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
+	// A listing comes first, so that a bucket that is down isn't taken for a full one.
+	if err := s.list(ctx, object, func(bucket.Object) error { return nil }); err != nil {
+		return err
+	}
 	if _, err := s.call(ctx, bucket.Request{Method: http.MethodPut, Object: object}, []byte("probe"), nil); err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -50,6 +52,9 @@ type journal struct {
 	current               *catalog // nil: this server has no claim
 	last                  position // of this server's last object
 	changes, changesBytes int      // since the whole catalog
+	lastRead              string   // the rank of the last entry that read has replayed
+
+	writing atomic.Pointer[time.Time] // when the last write began; nil: it has succeeded
 }
 
 func (s *Store) journalPrefix(owner string) string { return s.Prefix + "journals/" + owner + "/" }
@@ -100,7 +105,11 @@ func (j *journal) claim(ctx context.Context, known []position) ([]position, erro
 
 func (j *journal) put(ctx context.Context, p position, body []byte) error {
 	j.last = p
+	j.writing.Store(new(time.Now()))
 	_, err := j.store.call(ctx, bucket.Request{Method: http.MethodPut, Object: j.store.journalPrefix(j.owner) + p.String()}, body, nil)
+	if err == nil {
+		j.writing.Store(nil)
+	}
 	return err
 }
 
@@ -120,23 +129,42 @@ func (j *journal) confirm(ctx context.Context, after string) ([]position, error)
 
 var errNotListed = errors.New("its listing lacks an object that was just written, so its operator must fix or replace it")
 
-// read replays the last whole catalog and its changes. Before there is any, it reads the single object of release 0.6.
+// read replays the last whole catalog, its changes and the marks after them.
 func (j *journal) read(ctx context.Context, all []position, toChange bool) (*catalog, error) {
 	var chain []position
+	var removals []removal
 	isBroken := false
-	for _, p := range all {
+	j.lastRead = ""
+	for _, p := range entriesOf(all) {
+		j.lastRead = p.rank()
+		m, _, isMark := p.asMark()
 		switch {
+		case isMark:
+			removals = append(removals, m)
 		case p.kind == wholeKind:
-			chain, isBroken = []position{p}, false
+			chain, removals, isBroken = []position{p}, nil, false
 		case len(chain) > 0 && p == chain[len(chain)-1].next(changesKind):
 			chain = append(chain, p)
-		case p.kind != claimKind:
+		default:
 			isBroken = true
 		}
 	}
 	if isBroken {
 		return nil, j.damaged()
 	}
+	c, err := j.readChain(ctx, all, chain, toChange)
+	if err != nil {
+		return nil, err
+	}
+	for _, m := range removals {
+		c.remove(m)
+	}
+	c.freeze()
+	return c, nil
+}
+
+// readChain replays a whole catalog and its changes. Before there is any, it reads the single object of release 0.6.
+func (j *journal) readChain(ctx context.Context, all, chain []position, toChange bool) (*catalog, error) {
 	if len(chain) == 0 {
 		return j.begin(ctx, all, toChange)
 	}
@@ -153,7 +181,6 @@ func (j *journal) read(ctx context.Context, all []position, toChange bool) (*cat
 	for _, e := range entries {
 		c.replay(e)
 	}
-	c.freeze()
 	return c, c.checkVersion()
 }
 

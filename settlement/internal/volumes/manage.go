@@ -3,6 +3,7 @@ package volumes
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -62,21 +63,13 @@ func (s *Store) List(ctx context.Context, customer ledger.Customer, name string)
 	return out, nil
 }
 
-// change updates a volume that exists, and that no task is writing.
-func (s *Store) change(ctx context.Context, customer ledger.Customer, name string, do func(*catalog, *record) error) error {
-	if err := checkName(name); err != nil {
-		return err
+// findToChange returns a volume that exists, and that no task is writing.
+func (s *Store) findToChange(ctx context.Context, c *catalog, name string) (*record, error) {
+	r, err := c.find(name)
+	if err != nil {
+		return nil, err
 	}
-	return s.update(ctx, ownerOf(customer), func(c *catalog) error {
-		r, err := c.find(name)
-		if err != nil {
-			return err
-		}
-		if err := s.dismissWriter(ctx, r); err != nil {
-			return err
-		}
-		return do(c, r)
-	})
+	return r, s.dismissWriter(ctx, r)
 }
 
 // RollBack adds a snapshot with an earlier one's content and supplier.
@@ -84,7 +77,14 @@ func (s *Store) RollBack(ctx context.Context, customer ledger.Customer, name str
 	if id == 0 {
 		return nil, refuse(invalid, "snapshot: required")
 	}
-	err := s.change(ctx, customer, name, func(c *catalog, r *record) error {
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	err := s.update(ctx, ownerOf(customer), func(c *catalog) error {
+		r, err := s.findToChange(ctx, c, name)
+		if err != nil {
+			return err
+		}
 		earlier, err := r.snapshot(id)
 		if err != nil {
 			return err
@@ -119,25 +119,43 @@ func (s *Store) Limit(ctx context.Context, customer ledger.Customer, name string
 }
 
 // Remove deletes a snapshot that isn't the newest, or with 0 the volume. It returns the volume as it was.
+// It needs no room in the bucket (rule V6).
 func (s *Store) Remove(ctx context.Context, customer ledger.Customer, name string, id uint64) (v *joulev1.Volume, _ error) {
-	var volumeID uint64
-	err := s.change(ctx, customer, name, func(_ *catalog, r *record) error {
-		v, volumeID = proto.CloneOf(r.describe()), r.ID
-		snapshot, err := r.snapshot(id)
-		switch {
-		case err != nil:
-			return err
-		case id == 0:
-			r.remove()
-		case snapshot == r.head():
-			return refuse(conflict, "snapshot %d is the newest of volume %q: roll back first", id, name)
-		default:
-			r.drop(snapshot)
+	if err := checkName(name); err != nil {
+		return nil, err
+	}
+	var m removal
+	change := func(c *catalog) error {
+		if m.volume != 0 && c.target(m) == nil { // an earlier try's write has arrived after all
+			return nil
 		}
+		r, err := s.findToChange(ctx, c, name)
+		if err != nil {
+			return err
+		}
+		snapshot, err := r.snapshot(id)
+		if err != nil {
+			return err
+		}
+		if id != 0 && snapshot == r.head() {
+			return refuse(conflict, "snapshot %d is the newest of volume %q: roll back first", id, name)
+		}
+		v, m = proto.CloneOf(r.describe()), removal{r.ID, id}
+		c.remove(m)
 		return nil
-	})
+	}
+	owner := ownerOf(customer)
+	writing, cancel := context.WithTimeout(ctx, repeatFor+2*answerTime) // a write to a full bucket may hang
+	defer cancel()
+	err := s.update(writing, owner, change)
 	if err == nil {
-		s.tidySoon(ctx, ownerOf(customer), volumeID)
+		s.tidySoon(ctx, owner, m.volume)
+	}
+	if isBucketFault(err) && s.UsesJournal() {
+		err = s.removeWithMark(ctx, owner, &m, change)
+	}
+	if fault, is := errors.AsType[*Error](err); is && fault.isFull && id == 0 {
+		err = s.deleteThenRemove(ctx, owner, name, change)
 	}
 	return v, err
 }

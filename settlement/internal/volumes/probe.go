@@ -57,7 +57,7 @@ func (s *Store) probe(ctx context.Context) error {
 		return refuse(closed, "the region's operator must fix or replace its bucket for volumes: %v", err)
 	}
 	if err != nil {
-		return bucketFault(err)
+		return writeFault(err)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package volumes
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -30,6 +31,16 @@ func bucketFault(err error) error {
 		err = errors.New("it doesn't answer in time")
 	}
 	return refuse(unavailable, "the region's bucket for volumes: %v", err)
+}
+
+// writeFault is bucketFault for a write. Few stores say that they are full: SeaweedFS hangs, and then answers 500.
+func writeFault(err error) error {
+	cause := bucket.ExplainWrite(err)
+	if errors.Is(err, context.DeadlineExceeded) {
+		cause = fmt.Errorf("%w: a write hasn't finished in time", bucket.ErrNoWrites)
+	}
+	refusal, isRefusal := errors.AsType[*bucket.Refusal](err)
+	return &Error{Reason: unavailable, Message: bucketFault(cause).Error(), isFull: isRefusal && refusal.IsFull()}
 }
 
 func withTimeToAnswer(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -62,17 +73,20 @@ func (s *Store) call(ctx context.Context, r bucket.Request, body []byte, read fu
 	if isRefusal && !lacksBucket && slices.Contains(expected, refusal.Status) {
 		return refusal.Status, nil
 	}
-	if err != nil && !errors.As(err, new(*Error)) {
-		err = bucketFault(err)
+	switch {
+	case err == nil, errors.As(err, new(*Error)):
+		return 0, err
+	case r.Method == http.MethodPut:
+		return 0, writeFault(err)
 	}
-	return 0, err
+	return 0, bucketFault(err)
 }
 
 // isTransient reports whether a request is worth repeating at once. If nothing accepts a connection, it isn't:
 // an attached run then sends its files directly, and shouldn't wait.
 func isTransient(err error) bool {
 	if refusal, is := errors.AsType[*bucket.Refusal](err); is {
-		return refusal.IsTransient() && refusal.Status != http.StatusNotImplemented
+		return refusal.IsTransient() && refusal.Status != http.StatusNotImplemented && !refusal.IsFull()
 	}
 	if failed, is := errors.AsType[*net.OpError](err); is && failed.Op == "dial" {
 		return false

@@ -31,11 +31,12 @@ func seedCount(asked, usual uint64) uint64 {
 	}
 }
 
-// storeSim has customers, tasks and cleaners use one volume at once. The bucket is slow, fails, and loses answers.
+// storeSim has customers, tasks and cleaners use one volume at once. The bucket is slow, fails, loses answers, and is sometimes full.
 // Until the upgrade from release 0.6, each step goes to a new server. Then leaders change, and former ones still get steps.
 type storeSim struct {
 	*world
 	isFaulty     atomic.Bool
+	isFull       atomic.Bool
 	acknowledged sync.Map // files by their manifest
 	created      []string // volumes, none of which may be lost
 
@@ -89,6 +90,9 @@ func (s *storeSim) withFaults(plain http.RoundTripper) transportFunc {
 			return plain.RoundTrip(r)
 		}
 		delay()
+		if s.isFull.Load() && r.Method == http.MethodPut && r.ContentLength > 0 {
+			return answerWith(http.StatusInternalServerError), nil
+		}
 		resp, err := plain.RoundTrip(r)
 		delay()
 		switch s.below(40) {
@@ -136,9 +140,14 @@ func (s *storeSim) playRound() {
 			s.created = append(s.created, name)
 		}
 	}
+	fill := func() {
+		s.isFull.Store(s.below(4) == 0)
+		time.Sleep(s.upTo(3 * time.Minute))
+		s.isFull.Store(false)
+	}
 	s.isFaulty.Store(true)
 	var actors sync.WaitGroup
-	for _, act := range []func(){cleanUp, cleanUp, put, put, rollBack, remove, create, s.runTask} {
+	for _, act := range []func(){cleanUp, cleanUp, put, put, rollBack, remove, create, fill, s.runTask} {
 		actors.Go(func() {
 			for range 4 {
 				time.Sleep(s.upTo(200 * time.Second))

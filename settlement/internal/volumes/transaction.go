@@ -5,10 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // The calls that wait for a customer's catalog form a batch, which shares one write to the bucket.
@@ -45,7 +47,7 @@ type queue struct {
 	waiting  []*transaction
 	isServed bool
 
-	journal *journal // only for that goroutine
+	journal *journal // only for that goroutine, apart from the field writing
 }
 
 // update applies change to a catalog, and returns once the bucket has the result. If change fails, nothing is stored.
@@ -81,6 +83,9 @@ func (s *Store) transact(ctx context.Context, owner string, t *transaction) erro
 	case <-ctx.Done():
 		t.running.Lock()
 		defer t.running.Unlock()
+		if began := q.journal.writing.Load(); began != nil && time.Since(*began) < time.Minute {
+			return writeFault(ctx.Err())
+		}
 		return bucketFault(ctx.Err())
 	}
 }
@@ -135,17 +140,23 @@ func (s *Store) runBatch(j *journal, batch []*transaction) error {
 		})
 		defer stop()
 	}
+	var c *catalog
+	err := errSealed
 	if !s.UsesJournal() {
-		err := commitBatch(ctx, &singleObject{store: s, owner: j.owner}, batch)
-		if !errors.Is(err, errSealed) {
-			return err
-		}
+		c, err = commitBatch(ctx, &singleObject{store: s, owner: j.owner}, batch)
 	}
-	return commitBatch(ctx, j, batch)
+	if errors.Is(err, errSealed) {
+		c, err = commitBatch(ctx, j, batch)
+	}
+	if err == nil && s.Total != nil {
+		s.tally.setWithin(j.owner, c.size(), math.MaxUint64)
+		s.tally.readAt.Store(j.owner, time.Now())
+	}
+	return err
 }
 
 // commitBatch starts again if another server was quicker, unless that server's catalog includes the batch's write.
-func commitBatch(ctx context.Context, from storage, batch []*transaction) error {
+func commitBatch(ctx context.Context, from storage, batch []*transaction) (*catalog, error) {
 	var write string
 	for try := 1; try <= conflictTries; try++ {
 		c, err := from.load(ctx, hasChange(batch))
@@ -157,11 +168,11 @@ func commitBatch(ctx context.Context, from storage, batch []*transaction) error 
 			err = from.save(ctx, c)
 		}
 		if !errors.Is(err, errSuperseded) {
-			return err
+			return c, err
 		}
 		pause(ctx, try*try)
 	}
-	return refuse(unavailable, "several servers are changing the customer's volumes at once")
+	return nil, refuse(unavailable, "several servers are changing the customer's volumes at once")
 }
 
 func applyBatch(loaded *catalog, batch []*transaction, write string) *catalog {

@@ -328,6 +328,9 @@ func (st *step) sign(ctx context.Context) error {
 		if err := st.checkUploadsAreSafe(ctx); err != nil {
 			return err
 		}
+		if err := st.store.countAll(ctx); err != nil {
+			return err
+		}
 	}
 	var downloaded downloads
 	var from *record
@@ -394,6 +397,9 @@ func (st *step) allow(c *catalog, r *record, wanted *joulev1.BucketRequest) (req
 	bytes := counted(o)
 	if !st.fits(c, r, bytes) {
 		return request, st.overQuota(c, bytes)
+	}
+	if err := st.reserve(c, bytes); err != nil {
+		return request, err
 	}
 	u.Bytes, u.Active = u.Bytes+bytes, time.Now()
 	if st.task != nil {
