@@ -37,11 +37,11 @@ groups:
           action: "Renew the certificate that the label `file` names; for the servers, run `joule operator certs renew`. Nothing has to restart, but hosts fetch the `nomad_clients` certificates with `joule join`."
 
       - alert: JouleDiskLow
-        expr: joule_disk_free_bytes < clamp(joule_disk_size_bytes / 10, 2 ^ 30, 20 * 2 ^ 30)
+        expr: (joule_disk_free_bytes - joule_disk_next_backup_bytes or joule_disk_free_bytes) < clamp(joule_disk_size_bytes / 10, 2 ^ 30, 20 * 2 ^ 30)
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "A server's disk has less than 10 % free (at least 1 GiB, at most 20)."
+          summary: "A server's disk has less than 10 % free (at least 1 GiB, at most 20), apart from what its next backup needs."
           action: "Enlarge the disk of `data_dir`. Delete nothing in it."
 
       - alert: JouleDiskFills

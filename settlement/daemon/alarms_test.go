@@ -106,7 +106,7 @@ func newDrill(t *testing.T) *drill {
 		d.cfgs[i].Nomad = nomad.URL
 		d.cfgs[i].disk = func() *vitals.Disk {
 			if d.diskIsNearlyFull.Load() {
-				return &vitals.Disk{Size: 100 << 30, Free: 9 << 30, DaysLeft: 13}
+				return &vitals.Disk{Size: 100 << 30, Free: 29 << 30, NextBackup: 20 << 30, DaysLeft: 13}
 			}
 			return &vitals.Disk{Size: 100 << 30, Free: 11 << 30, DaysLeft: 15}
 		}

@@ -148,6 +148,9 @@ func runBackups(ctx context.Context, s *schedule.Schedule, n *node.Node, sc *ser
 	}
 	nomadStarted := time.Now().Add(nomadStartMax)
 	s.Log, s.Write = log, func(ctx context.Context, w io.Writer) error {
+		if disk := sc.Vitals().Disk; disk != nil && disk.Free < disk.NextBackup { // a full disk would stop the server
+			return fmt.Errorf("it needs about %d MiB, and the disk of data_dir has only %d MiB free", disk.NextBackup>>20, disk.Free>>20)
+		}
 		meta := backup.Meta{Server: s.Server, Address: sc.URL, Program: sc.Version}.WithSettings(sc.Settings)
 		whole := meta.WithNomad(ctx, sc.NomadState)
 		for whole.NomadError != "" && time.Now().Before(nomadStarted) {

@@ -52,6 +52,7 @@ func closeWithTimeout(limit time.Duration, fn func() error) error {
 // stopped when it returns. cfg must have passed Validate. ready, unless nil, is
 // called once the API answers, with its address.
 func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, ready func(addr string)) (err error) {
+	defer func() { err = cfg.explainFullDisk(err) }()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 

@@ -21,6 +21,7 @@ var (
 	descCertificate  = desc("certificate_expiry_timestamp_seconds", "When a certificate expires, by its key in server.hcl, Unix time.", "file")
 	descDiskSize     = desc("disk_size_bytes", "Size of the file system of data_dir.")
 	descDiskFree     = desc("disk_free_bytes", "Free space on the file system of data_dir.")
+	descDiskBackup   = desc("disk_next_backup_bytes", "Space that the next scheduled backup needs on the file system of data_dir; 0 if backups go elsewhere.")
 	descDiskLeft     = desc("disk_left_seconds", "Time until the disk is full at the last day's growth rate; absent if usage isn't growing, and for the first 6 hours.")
 	descBackupEvery  = desc("backup_interval_seconds", "Time between scheduled backups; absent without a backup block.")
 	descBackupLast   = desc("backup_last_timestamp_seconds", "When the newest verified backup started, Unix time; absent if none is known.")
@@ -29,7 +30,7 @@ var (
 )
 
 var figureDescs = []*prometheus.Desc{descNomad, descProbe, descUnplaced, descStalled, descUnreachable, descHosts, descSilent, descOpen, descExposure, descWaiting, descWithdrawal,
-	descCertificate, descDiskSize, descDiskFree, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails, descHistoryFails}
+	descCertificate, descDiskSize, descDiskFree, descDiskBackup, descDiskLeft, descBackupEvery, descBackupLast, descBackupFails, descHistoryFails}
 
 // collectFigures shows what the operators' alerts go by. What is unknown is absent.
 func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ...string)) {
@@ -64,6 +65,7 @@ func collectFigures(f overview.Figures, gauge func(*prometheus.Desc, float64, ..
 	if d := f.Disk; d != nil {
 		gauge(descDiskSize, float64(d.Size))
 		gauge(descDiskFree, float64(d.Free))
+		gauge(descDiskBackup, float64(d.NextBackup))
 		if d.DaysLeft > 0 {
 			gauge(descDiskLeft, d.DaysLeft*86400)
 		}

@@ -123,12 +123,16 @@ func (o *Overview) machineAlerts(a *alerts) {
 func diskAlert(a *alerts, server string, d *vitals.Disk) {
 	const advice = "Enlarge the disk of its data_dir: a server stops when the disk is full. Delete nothing in data_dir."
 	text := fmt.Sprintf("The disk of %s has %.1f of %.0f GiB free", server, float64(d.Free)/(1<<30), float64(d.Size)/(1<<30))
+	if d.NextBackup > 0 {
+		text += fmt.Sprintf(" (its next backup needs %.1f GiB)", float64(d.NextBackup)/(1<<30))
+	}
+	spare := d.Free - min(d.Free, d.NextBackup)
 	switch {
-	case d.Free < diskCriticalBytes:
+	case spare < diskCriticalBytes:
 		a.add("disk_low", critical, about("servers"), text+".", advice)
 	case d.DaysLeft > 0 && d.DaysLeft < diskWarningDays:
 		a.add("disk_low", warning, about("servers"), text+", and will be full in "+durations.Rough(time.Duration(d.DaysLeft*float64(day)))+" at this rate.", advice)
-	case d.Free < min(d.Size/10, diskWarningBytes):
+	case spare < min(d.Size/10, diskWarningBytes):
 		a.add("disk_low", warning, about("servers"), text+".", advice)
 	}
 }

@@ -93,6 +93,18 @@ func TestAlertsAboutServers(t *testing.T) {
 	}
 }
 
+func TestTheDisksAlertCountsTheNextBackup(t *testing.T) {
+	for gib, want := range map[uint64][]string{
+		19: nil,
+		25: {"WARNING disk_low: The disk of s1 has 30.0 of 100 GiB free (its next backup needs 25.0 GiB)."},
+		40: {"CRITICAL disk_low: The disk of s1 has 30.0 of 100 GiB free (its next backup needs 40.0 GiB)."},
+	} {
+		w := newWorld(t)
+		w.vitals.Disk = &vitals.Disk{Size: 100 << 30, Free: 30 << 30, NextBackup: gib << 30}
+		wantAlerts(t, must(w.o.OperatorAlerts(t.Context())), want...)
+	}
+}
+
 func TestAlertWhenNoServerBacksUp(t *testing.T) {
 	w, ctx := newWorld(t), t.Context()
 	w.peers = []cluster.Peer{{Name: "s1", Healthy: true}, {Name: "s2", Healthy: true}}

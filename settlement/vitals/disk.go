@@ -11,6 +11,7 @@ import (
 type Disk struct {
 	Size, Free uint64
 	DaysLeft   float64 // until it is full, at the pace of the last day; 0: it doesn't fill, or it is too early to tell
+	NextBackup uint64  // the part of Free that the next scheduled backup needs; it may exceed Free
 }
 
 const (
