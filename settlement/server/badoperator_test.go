@@ -57,6 +57,16 @@ func TestBadRemovals(t *testing.T) {
 	}
 }
 
+func (f *fixture) backUp(token string) (file []byte) {
+	s, err := f.operators(token).SaveSnapshot(f.t.Context(), &joulev1.SaveSnapshotRequest{})
+	f.ok(err)
+	for s.Receive() {
+		file = append(file, s.Msg().Chunk...)
+	}
+	f.ok(errors.Join(s.Err(), s.Close()))
+	return file
+}
+
 // Backups are neither given to nor taken from whom they are not for; what is no
 // backup, or comes where there is a history, is refused by its kind, leaves no
 // file behind and changes nothing.
@@ -108,6 +118,15 @@ func TestBadOperatorStreams(t *testing.T) {
 	}
 	if err := restore(tokens["alice"], []byte("x")); reason(err) != joulev1.ErrorReason_ERROR_REASON_EXISTS {
 		t.Errorf("a restore where there is a history: got %v", err)
+	}
+	file := f.backUp(tokens["alice"])
+	for name, want := range map[string]string{"a1": "is not for", "c1": "is not for", "t1": "is not for", "alice": "runs no Nomad of its own"} {
+		s, err := f.operators(tokens[name]).RestoreSnapshot(t.Context())
+		f.ok(err)
+		_ = s.Send(&joulev1.RestoreSnapshotRequest{Chunk: file, OnlyNomad: true}) // the answer says why
+		if _, err := s.CloseAndReceive(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("a restore of only Nomad's state by %s: got %v, want %q", name, err, want)
+		}
 	}
 	for _, body := range []string{"\xff", "\x00\x00\x00\x00\x02\xff\xff", "\x00\xff\xff\xff\xff", "\x00\x00\x10\x00\x00" + strings.Repeat("x", 1<<20)} {
 		for _, p := range []string{joulev1connect.OperatorServiceSaveSnapshotProcedure, joulev1connect.OperatorServiceRestoreSnapshotProcedure} {

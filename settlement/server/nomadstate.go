@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // metaWithNomad begins a backup with Nomad's state. While it waits for Nomad, it sends empty chunks, since the
@@ -51,14 +53,7 @@ func (o operatorService) restoreNomad(ctx context.Context, file *os.File, meta *
 	if o.node.Status().Block > 0 {
 		return "", refuse(joulev1.ErrorReason_ERROR_REASON_EXISTS, "%v", node.ErrHistory)
 	}
-	if _, err := file.Seek(0, io.SeekStart); err != nil {
-		return "", err
-	}
-	var saved []byte
-	_, err = backup.Read(file, backup.Handler{Nomad: func(r io.Reader) (err error) {
-		saved, err = io.ReadAll(r)
-		return err
-	}})
+	saved, err := readNomadState(file)
 	if err != nil {
 		return "", err
 	}
@@ -71,6 +66,78 @@ func (o operatorService) restoreNomad(ctx context.Context, file *os.File, meta *
 		return "restored Nomad's state, with its management token: copy the nomad_token_file of " + o.cfg.Name + " to the other servers", nil
 	}
 	return "restored Nomad's state", nil
+}
+
+func readNomadState(file *os.File) (saved []byte, _ error) {
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	_, err := backup.Read(file, backup.Handler{Nomad: func(r io.Reader) (err error) {
+		saved, err = io.ReadAll(r)
+		return err
+	}})
+	return saved, err
+}
+
+// restoreOnlyNomad restores Nomad's part of a verified backup of this cluster, and leaves the ledger as it is.
+func (o operatorService) restoreOnlyNomad(ctx context.Context, file *os.File, meta *backup.Meta) (*joulev1.RestoreSnapshotResponse, error) {
+	own, hasOwn := o.cfg.NomadState.(interface { // backup.NomadState is released, so it can't gain a method
+		RestoreAlone(context.Context, []byte, func(nomad.JobID, time.Time) (bool, error)) ([]string, error)
+	})
+	if !hasOwn {
+		return nil, invalid("only_nomad: this server runs no Nomad of its own (server.hcl has no nomad_server block)")
+	}
+	if meta.NomadBytes == 0 {
+		return nil, invalid("snapshot: doesn't have Nomad's state: choose a backup from before Nomad failed")
+	}
+	if err := o.checkOwnBackup(ctx, meta); err != nil {
+		return nil, err
+	}
+	saved, err := readNomadState(file)
+	if err != nil {
+		return nil, err
+	}
+	stopped, err := own.RestoreAlone(context.WithoutCancel(ctx), saved, o.ranAt)
+	if err != nil {
+		return nil, invalid("snapshot: can't restore Nomad's state: %v", err)
+	}
+	o.log.WarnContext(ctx, "restored Nomad's state", "stopped_jobs", stopped) // in case the operator no longer waits
+	return &joulev1.RestoreSnapshotResponse{Block: meta.Block, Digest: meta.Digest, StoppedJobs: stopped}, nil
+}
+
+// checkOwnBackup refuses a backup whose history this ledger doesn't continue. Its namespaces may be other customers' here.
+func (o operatorService) checkOwnBackup(ctx context.Context, meta *backup.Meta) error {
+	if err := o.node.Read(node.WithConsistency(ctx, node.Consistent), func(*ledger.Ledger) error { return nil }); err != nil {
+		return err
+	}
+	blocks, hasDigests := o.history.(interface { // History is released too
+		DigestOf(block uint64) (ledger.Digest, bool, error)
+	})
+	if !hasDigests {
+		return refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE, "this server has no journal")
+	}
+	digest, has, err := blocks.DigestOf(meta.Block)
+	if err != nil {
+		return err
+	}
+	if !has || fmt.Sprintf("%x", digest) != meta.Digest {
+		return invalid("snapshot: its block %d isn't in this ledger: the backup is of another cluster, or newer than the ledger", meta.Block)
+	}
+	return nil
+}
+
+// ranAt reports whether a job had an open lease at some time.
+func (s *Server) ranAt(job nomad.JobID, at time.Time) (ran bool, _ error) {
+	when := ledger.Time(at.UnixMilli())
+	err := s.node.ReadHere(func(l *ledger.Ledger) {
+		customer, _ := l.CustomerOfNamespace(job.Namespace)
+		known, _ := l.JobByName(customer.ID, job.ID)
+		for id := known.Last; id != 0 && !ran; id = l.PreviousOfJob(id) {
+			lease, _ := l.Lease(id)
+			ran = lease.Opened <= when && (lease.Reason == ledger.CloseNone || lease.Closed >= when)
+		}
+	})
+	return ran, err
 }
 
 // restoreSettings takes over what a running server can of a backup's settings, and returns what the operator should know.

@@ -136,7 +136,9 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	if err != nil {
 		return nil, err
 	}
-	if o.node.Status().Block > 0 { // before anything is sent
+	hasChunk := in.Receive()
+	onlyNomad := hasChunk && in.Msg().OnlyNomad
+	if o.node.Status().Block > 0 && !onlyNomad { // before the rest is sent
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_EXISTS, "%v", node.ErrHistory)
 	}
 	f, err := os.CreateTemp(o.cfg.TempDir, "restore-")
@@ -145,7 +147,7 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	}
 	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
 	withoutNomad := false
-	for in.Receive() {
+	for ; hasChunk; hasChunk = in.Receive() {
 		withoutNomad = withoutNomad || in.Msg().WithoutNomad
 		if _, err := f.Write(in.Msg().Chunk); err != nil {
 			return nil, err
@@ -153,6 +155,9 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 	}
 	if err := in.Err(); err != nil {
 		return nil, err
+	}
+	if onlyNomad && withoutNomad {
+		return nil, invalid("only_nomad: can't be set together with without_nomad")
 	}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
@@ -162,7 +167,10 @@ func (o operatorService) RestoreSnapshot(ctx context.Context, in *connect.Client
 		return nil, invalid("snapshot: %v", err)
 	}
 	o.log.LogAttrs(ctx, slog.LevelWarn, "an operator restores a backup", slog.Uint64("block", meta.Block), slog.String("digest", meta.Digest),
-		slog.String("created", meta.Created), slog.String("by", meta.Server))
+		slog.String("created", meta.Created), slog.String("by", meta.Server), slog.String("operator", callerOf(ctx).id.Name), slog.Bool("only_nomad", onlyNomad))
+	if onlyNomad {
+		return o.restoreOnlyNomad(ctx, f, meta)
+	}
 	nomadNote, err := o.restoreNomad(ctx, f, meta, withoutNomad)
 	if err != nil {
 		return nil, err

@@ -64,10 +64,14 @@ func (o operator) RestoreSnapshot(ctx context.Context, in *connect.ClientStream[
 	whole := &joulev1.RestoreSnapshotRequest{}
 	for in.Receive() {
 		whole.Chunk = append(whole.Chunk, in.Msg().Chunk...)
+		whole.OnlyNomad = in.Msg().OnlyNomad
 	}
 	defer o.s.mu.Unlock()
 	if err := o.s.enter(ctx, "RestoreSnapshot", whole); err != nil {
 		return nil, err
+	}
+	if whole.OnlyNomad {
+		return &joulev1.RestoreSnapshotResponse{Block: 40, Digest: Digest, StoppedJobs: []string{"acme/train", "acme/\x1b[2Jweb"}}, in.Err()
 	}
 	return &joulev1.RestoreSnapshotResponse{Block: 40, Digest: Digest, Index: 1 << 16}, in.Err()
 }

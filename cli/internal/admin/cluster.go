@@ -71,10 +71,11 @@ func operatorCommand(b *frame.Builder) *cli.Command {
 				Run: func(in *frame.Invocation) error { return showBackup(in, true) }}))
 	}
 	snapshot = append(snapshot, b.Command(frame.Leaf{
-		Name: "restore", Slow: "restoring the backup", Usage: "restore a backup into an empty cluster", Args: []string{"FILE"},
+		Name: "restore", Slow: "restoring the backup", Usage: "restore a backup into an empty cluster, or only Nomad's state", Args: []string{"FILE"},
 		Description: "Any server can take the backup. Example: joule operator snapshot restore joule.backup --yes --timeout 10m",
 		Flags: []cli.Flag{&cli.BoolFlag{Name: "yes", Aliases: []string{"y"}, Usage: "do it", DisableDefaultText: true},
-			&cli.BoolFlag{Name: "without-nomad", Usage: "restore only the ledger, and leave Nomad's state as it is", DisableDefaultText: true}},
+			&cli.BoolFlag{Name: "without-nomad", Usage: "restore only the ledger, and leave Nomad's state as it is", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "only-nomad", Usage: "restore only Nomad's state, which is lost, and leave the ledger as it is", DisableDefaultText: true}},
 		Run: restoreSnapshot,
 	}))
 	return frame.Group("operator", "manage the settlement servers", tokenCommand(b),
@@ -277,6 +278,9 @@ func showBackup(in *frame.Invocation, verify bool) error {
 }
 
 func restoreSnapshot(in *frame.Invocation) error {
+	if in.CLI.Bool("only-nomad") && in.CLI.Bool("without-nomad") {
+		return frame.Invalidf("", "--only-nomad: can't be given together with --without-nomad")
+	}
 	if err := irreversible(in, "a restore"); err != nil {
 		return err
 	}
@@ -289,11 +293,26 @@ func restoreSnapshot(in *frame.Invocation) error {
 		return err
 	}
 	return in.Result(resp, 0, func(w io.Writer) error {
+		if in.CLI.Bool("only-nomad") {
+			return writeStoppedJobs(w, resp.GetStoppedJobs())
+		}
 		if _, err := fmt.Fprintf(w, "restored block %d, digest %s\n", resp.GetBlock(), output.Clean(resp.GetDigest())); err != nil {
 			return err
 		}
 		return writeRecoveryChecks(w, resp.GetLostAfterUnixMs())
 	})
+}
+
+func writeStoppedJobs(w io.Writer, jobs []string) error {
+	text := "restored Nomad's state; the ledger is unchanged\n"
+	if len(jobs) > 0 {
+		text += "These jobs may have ended since the backup, so they are stopped. Tell their customers:\n"
+	}
+	for _, job := range jobs {
+		text += "  " + output.Clean(job) + "\n"
+	}
+	_, err := io.WriteString(w, text+"Secrets and API keys are as they were at the backup: docs/guides/operator/recovery.md#restoring-only-nomads-state\n")
+	return err
 }
 
 // sendBackup has a server restore a backup.
@@ -315,7 +334,7 @@ func sendBackup(in *frame.Invocation, c joulev1connect.OperatorServiceClient, pa
 		n, rerr := r.Read(buf)
 		if n > 0 {
 			in.Progressed()
-			if err := s.Send(&joulev1.RestoreSnapshotRequest{Chunk: buf[:n], WithoutNomad: in.CLI.Bool("without-nomad")}); err != nil {
+			if err := s.Send(&joulev1.RestoreSnapshotRequest{Chunk: buf[:n], WithoutNomad: in.CLI.Bool("without-nomad"), OnlyNomad: in.CLI.Bool("only-nomad")}); err != nil {
 				break // the answer says why
 			}
 		}

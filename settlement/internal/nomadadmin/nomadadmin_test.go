@@ -18,28 +18,14 @@ import (
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
-const tlsConfig = `
-tls {
-  rpc                    = true
-  verify_server_hostname = true
-  ca_file                = "joule-ca.pem"
-  cert_file              = "nomad.pem"
-  key_file               = "nomad-key.pem"
-}
-`
-
 // startNomad starts a Nomad cluster of one server, and bootstraps it with token.
 func startNomad(t *testing.T, token string) *Servers {
 	server := nomadtest.New(t)
-	ca, err := tlsca.CreateCA(server.Dir, "test", tlsca.CAValidity)
+	files := server.StartWithTLS()
+	roots, err := tlsca.ReadPool("ca", files.CA)
 	testkit.NoError(t, err)
-	cert, err := tlsca.CreateCert(server.Dir, ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "nomad", Role: "server.global.nomad", Validity: tlsca.CertValidity})
+	pair, err := tlsca.ReadPair("", files.Cert, files.Key)
 	testkit.NoError(t, err)
-	roots, err := tlsca.ReadPool("ca", ca.CertFile)
-	testkit.NoError(t, err)
-	pair, err := tlsca.ReadPair("", cert.CertFile, cert.KeyFile)
-	testkit.NoError(t, err)
-	server.Start(tlsConfig)
 
 	client, err := api.NewClient(&api.Config{Address: server.URL, SecretID: token})
 	testkit.NoError(t, err)

@@ -63,27 +63,37 @@ func (s *Servers) Save(ctx context.Context) ([]byte, error) {
 func (s *Servers) Restore(ctx context.Context, saved []byte) (newToken bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
-	aead, err := s.cipher()
+	h, snapshot, err := s.open(saved)
 	if err != nil {
 		return false, err
 	}
-	plain, err := aead.Open(nil, nil, saved, nil)
-	if err != nil {
-		return false, errors.New("it was encrypted with another secrets_key_file: give the servers that of the old cluster")
-	}
-	line, snapshot, _ := bytes.Cut(plain, []byte("\n"))
-	var h header
-	if err := json.Unmarshal(line, &h); err != nil {
-		return false, err
-	}
-	// No cluster makes a thousand writes a second on average, so the time is above every index that a host has seen.
-	snapshot, err = withIndex(snapshot, uint64(time.Now().UnixMilli()))
+	snapshot, err = rewrite(snapshot, func(state []byte) ([]byte, error) { return state, nil })
 	if err != nil {
 		return false, fmt.Errorf("read Nomad's snapshot: %w", err)
 	}
 	if err := s.awaitNomad(ctx); err != nil {
 		return false, fmt.Errorf("reach Nomad: %w", err)
 	}
+	return s.replace(ctx, h, snapshot)
+}
+
+// open decrypts what Save returned.
+func (s *Servers) open(saved []byte) (h header, snapshot []byte, _ error) {
+	aead, err := s.cipher()
+	if err != nil {
+		return h, nil, err
+	}
+	plain, err := aead.Open(nil, nil, saved, nil)
+	if err != nil {
+		return h, nil, errors.New("it was encrypted with another secrets_key_file: give the servers that of the old cluster")
+	}
+	line, snapshot, _ := bytes.Cut(plain, []byte("\n"))
+	err = json.Unmarshal(line, &h)
+	return h, snapshot, err
+}
+
+// replace gives Nomad a snapshot and its keys, and this server the snapshot's token.
+func (s *Servers) replace(ctx context.Context, h header, snapshot []byte) (newToken bool, _ error) {
 	token, err := s.Token()
 	if err != nil {
 		return false, err

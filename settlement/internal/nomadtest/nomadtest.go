@@ -16,6 +16,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/loopback"
+	"github.com/joulecloud/joule/settlement/tlsca"
 )
 
 // Wait is how long Nomad may take for anything that a test waits for.
@@ -49,6 +50,16 @@ consul {
 }
 `
 
+const tlsConfig = `
+tls {
+  rpc                    = true
+  verify_server_hostname = true
+  ca_file                = "joule-ca.pem"
+  cert_file              = "nomad.pem"
+  key_file               = "nomad-key.pem"
+}
+`
+
 // Server is a Nomad cluster of one server, which ends with its test.
 type Server struct {
 	Program string
@@ -66,7 +77,8 @@ func New(t *testing.T) *Server {
 	}
 	program, err := exec.LookPath("nomad")
 	if err != nil {
-		program, _ = filepath.Abs("../../../build/bin/nomad")
+		dir, _ := os.Getwd()
+		program = dir[:strings.LastIndex(dir, "/settlement/")+1] + "build/bin/nomad"
 	}
 	if _, err := os.Stat(program); err != nil {
 		t.Skip("needs Nomad: make tools")
@@ -96,6 +108,16 @@ func (s *Server) Start(extra string) {
 	agent := s.Command("agent -config agent.hcl")
 	testkit.NoError(s.t, agent.Start())
 	s.t.Cleanup(func() { _ = agent.Wait() })
+}
+
+// StartWithTLS is Start with mutual TLS for RPC, as the cluster's own Nomad has it.
+func (s *Server) StartWithTLS() tlsca.Files {
+	ca, err := tlsca.CreateCA(s.Dir, "test", tlsca.CAValidity)
+	testkit.NoError(s.t, err)
+	cert, err := tlsca.CreateCert(s.Dir, ca.CertFile, ca.KeyFile, tlsca.CertOptions{Name: "nomad", Role: "server.global.nomad", Validity: tlsca.CertValidity})
+	testkit.NoError(s.t, err)
+	s.Start(tlsConfig)
+	return tlsca.Files{CA: ca.CertFile, Cert: cert.CertFile, Key: cert.KeyFile}
 }
 
 // Bootstrap returns a management token and a client that uses it, once the server can store variables.

@@ -461,6 +461,7 @@ type RestoreSnapshotRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Chunk         []byte                 `protobuf:"bytes,1,opt,name=chunk,proto3" json:"chunk,omitempty"`
 	WithoutNomad  bool                   `protobuf:"varint,2,opt,name=without_nomad,json=withoutNomad,proto3" json:"without_nomad,omitempty"` // in any message: restore only the ledger
+	OnlyNomad     bool                   `protobuf:"varint,3,opt,name=only_nomad,json=onlyNomad,proto3" json:"only_nomad,omitempty"`          // in the first message: restore only Nomad's state, beside the ledger that the backup was made of
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +510,13 @@ func (x *RestoreSnapshotRequest) GetWithoutNomad() bool {
 	return false
 }
 
+func (x *RestoreSnapshotRequest) GetOnlyNomad() bool {
+	if x != nil {
+		return x.OnlyNomad
+	}
+	return false
+}
+
 type RestoreSnapshotResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Block           uint64                 `protobuf:"varint,1,opt,name=block,proto3" json:"block,omitempty"`
@@ -516,6 +524,7 @@ type RestoreSnapshotResponse struct {
 	Index           uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
 	LostAfterUnixMs *int64                 `protobuf:"varint,4,opt,name=lost_after_unix_ms,json=lostAfterUnixMs,proto3,oneof" json:"lost_after_unix_ms,omitempty"` // the time of the backup's last command; payouts are on hold until ConfirmRecovery
 	NomadNote       string                 `protobuf:"bytes,5,opt,name=nomad_note,json=nomadNote,proto3" json:"nomad_note,omitempty"`                              // what became of Nomad's state; empty if neither the backup nor the cluster has its own Nomad
+	StoppedJobs     []string               `protobuf:"bytes,6,rep,name=stopped_jobs,json=stoppedJobs,proto3" json:"stopped_jobs,omitempty"`                        // with only_nomad: the jobs that were restored as stopped, as NAMESPACE/JOB
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -583,6 +592,13 @@ func (x *RestoreSnapshotResponse) GetNomadNote() string {
 		return x.NomadNote
 	}
 	return ""
+}
+
+func (x *RestoreSnapshotResponse) GetStoppedJobs() []string {
+	if x != nil {
+		return x.StoppedJobs
+	}
+	return nil
 }
 
 type InviteServerRequest struct {
@@ -1002,17 +1018,20 @@ const file_joule_v1_operator_proto_rawDesc = "" +
 	"\x06voters\x18\x03 \x01(\rR\x06voters\"\x15\n" +
 	"\x13SaveSnapshotRequest\",\n" +
 	"\x14SaveSnapshotResponse\x12\x14\n" +
-	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"S\n" +
+	"\x05chunk\x18\x01 \x01(\fR\x05chunk\"r\n" +
 	"\x16RestoreSnapshotRequest\x12\x14\n" +
 	"\x05chunk\x18\x01 \x01(\fR\x05chunk\x12#\n" +
-	"\rwithout_nomad\x18\x02 \x01(\bR\fwithoutNomad\"\xc5\x01\n" +
+	"\rwithout_nomad\x18\x02 \x01(\bR\fwithoutNomad\x12\x1d\n" +
+	"\n" +
+	"only_nomad\x18\x03 \x01(\bR\tonlyNomad\"\xe8\x01\n" +
 	"\x17RestoreSnapshotResponse\x12\x14\n" +
 	"\x05block\x18\x01 \x01(\x04R\x05block\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x120\n" +
 	"\x12lost_after_unix_ms\x18\x04 \x01(\x03H\x00R\x0flostAfterUnixMs\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"nomad_note\x18\x05 \x01(\tR\tnomadNoteB\x15\n" +
+	"nomad_note\x18\x05 \x01(\tR\tnomadNote\x12!\n" +
+	"\fstopped_jobs\x18\x06 \x03(\tR\vstoppedJobsB\x15\n" +
 	"\x13_lost_after_unix_ms\"I\n" +
 	"\x13InviteServerRequest\x12\x19\n" +
 	"\bcert_pem\x18\x01 \x01(\fR\acertPem\x12\x17\n" +
