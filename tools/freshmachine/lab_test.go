@@ -56,6 +56,7 @@ func TestLabPage(t *testing.T) {
 	}
 	laptop.run(`sed -i 's/^print.*/square.deploy(min=1); print(joule.lookup("square").remote(9)); joule.stop("square")/' first.py; env/bin/python first.py`, `\n81\n`)
 	server.await("joule status", "^Healthy")
+	server.run("cat /etc/joule/server.hcl", `volumes {\s+total_gib = [1-9]`)
 	workstation.run("joule leave --yes --deadline 1s; ! grep 10.77.0.1 /etc/joule/hostd.hcl", "has left")
 
 	// A workstation that declines the bucket gets no task that needs it, and both parties are told why.

@@ -40,7 +40,7 @@ func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, ranAt func(nom
 	if err != nil {
 		return nil, err
 	}
-	e := &editor{oldToken: h.Token, token: token, isStopped: map[nomad.JobID]bool{}}
+	e := &editor{oldToken: h.Token, token: token, stoppedVersion: map[nomad.JobID]any{}}
 	e.goesOn = func(job nomad.JobID) (bool, error) { return ranAt(job, started) }
 	snapshot, err = rewrite(snapshot, e.edit)
 	if err != nil {
@@ -59,7 +59,7 @@ var ownProbe = nomad.JobID{Namespace: api.DefaultNamespace, ID: probeJob}
 
 // checkUnused refuses a Nomad with customers' jobs, secrets or variables, which a restore would destroy.
 func (s *Servers) checkUnused(ctx context.Context) error {
-	const refusal = "it would destroy the %s %q in the namespace %q: remove that, or start Nomad's servers with empty data directories"
+	const refusal = "it would destroy the %s %q in the namespace %q: remove that, or empty Nomad again as docs/guides/operator/recovery.md says"
 	everywhere := query(ctx)
 	everywhere.Namespace = api.AllNamespacesNamespace
 	jobs, _, err := s.API.Jobs().List(everywhere)
@@ -102,15 +102,15 @@ func (s *Servers) startedAnew(ctx context.Context, saved header) (time.Time, err
 }
 
 // The kinds of records in Nomad's state. A job comes before the records that name it.
-const jobKind, evaluationKind, allocationKind, deploymentKind, tokenKind, serviceKind = 1, 3, 4, 10, 12, 21
+const jobKind, evaluationKind, allocationKind, versionKind, deploymentKind, tokenKind, serviceKind = 1, 3, 4, 9, 10, 12, 21
 
 // editor stops jobs in a snapshot. After the restore it would be too late, because hosts start restored allocations at once.
 type editor struct {
 	oldToken, token string
 	goesOn          func(nomad.JobID) (bool, error)
 
-	isStopped map[nomad.JobID]bool
-	stopped   []string
+	stoppedVersion map[nomad.JobID]any // nil: the job goes on
+	stopped        []string
 }
 
 // edit returns the edited state, which is a header and then pairs of a kind and a record, in MessagePack.
@@ -134,9 +134,11 @@ func (e *editor) edit(state []byte) ([]byte, error) {
 		switch {
 		case kind == jobKind && record["Stop"] == false && jobIn(record, "ID") != ownProbe:
 			err = e.editJob(record)
+		case kind == versionKind && record["Version"] == e.stoppedVersion[jobIn(record, "ID")]: // a second copy of the job
+			record["Stop"], record["Status"] = true, "dead"
 		case kind == tokenKind && record["SecretID"] == e.oldToken:
 			record["SecretID"] = e.token
-		case slices.Contains([]byte{evaluationKind, allocationKind, deploymentKind, serviceKind}, kind) && e.isStopped[jobIn(record, "JobID")]:
+		case slices.Contains([]byte{evaluationKind, allocationKind, deploymentKind, serviceKind}, kind) && e.stoppedVersion[jobIn(record, "JobID")] != nil:
 			continue
 		default:
 			out.Write(state[begin:decoder.NumBytesRead()])
@@ -166,7 +168,7 @@ func (e *editor) editJob(job map[string]any) error {
 	if !isBatch || job["Status"] != "dead" {
 		e.stopped = append(e.stopped, id.Namespace+"/"+id.ID)
 	}
-	e.isStopped[id] = true
+	e.stoppedVersion[id] = job["Version"]
 	job["Stop"], job["Status"] = true, "dead"
 	return nil
 }

@@ -131,6 +131,10 @@ func TestRestoreAlone(t *testing.T) {
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: stopped is %t and its status %s, or its definition has changed", name, *got.Stop, *got.Status)
 		}
+		versions, _, _, err := fresh.API.Jobs().Versions(name, false, nil)
+		if err != nil || *versions[0].Stop != *got.Stop {
+			t.Errorf("%s: its newest version, which `joule deploy` reads, differs from the job: %v", name, err)
+		}
 	}
 	deployments, _, err := fresh.API.Jobs().Deployments("ended", true, nil)
 	if err != nil || len(deployments) > 0 {

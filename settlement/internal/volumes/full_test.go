@@ -117,6 +117,7 @@ func TestV6_AFailedSaveNamesTheCause(t *testing.T) {
 func TestV6_AFullBucketKeepsARemovalsGuards(t *testing.T) {
 	for _, refusesMarks := range []bool{false, true} {
 		inVirtualTime(t, func(w *world) {
+			old := w.put("work", files{"a": "0"})
 			head := w.put("work", files{"a": "1"})
 			testkit.NoError(w.t, w.write(w.as(acme, w.task("attic", "busy:/w"), "busy"), files{"a": "2"}))
 			time.Sleep(time.Hour)
@@ -124,10 +125,14 @@ func TestV6_AFullBucketKeepsARemovalsGuards(t *testing.T) {
 			var isFull atomic.Bool
 			isFull.Store(refusesMarks)
 			w.disturb(func(r *http.Request) bool { return isFull.Load() && r.Method == http.MethodPut }, quotaExceeded)
+			w.Store = w.newServer() // without a claim, so the bucket refuses before the catalog is read
 			_, err := w.Remove(w.asCommand(), acme, "busy", 0)
 			w.refuses(err, "is being written")
 			if _, err := w.Remove(w.asCommand(), acme, "work", head.Id); err == nil {
 				w.t.Error("the newest snapshot is removed")
+			}
+			if _, err := w.Remove(w.asCommand(), acme, "work", old.Id); (err != nil) != refusesMarks {
+				w.t.Errorf("an earlier snapshot: got %v", err)
 			}
 			_, err = w.Remove(w.asCommand(), rival, "work", 0)
 			if err == nil {
@@ -220,21 +225,24 @@ func TestV6_ABucketThatRefusesMarksLosesTheFilesFirst(t *testing.T) {
 		inVirtualTime(t, func(w *world) {
 			w.hasOldServer.Store(hasOldServer)
 			w.put("work", files{"a": "1"})
-			w.put("large", files{"a": noise(1, 2*mib)})
-			var hasCrashed, hasRoom atomic.Bool
-			var deletions atomic.Int64
+			manifest := w.put("large", files{"a": noise(1, 2*mib)}).Manifest
+			var hasRoom atomic.Bool
 			w.disturb(func(r *http.Request) bool { return r.Method == http.MethodPut && !hasRoom.Load() }, answering(http.StatusInsufficientStorage))
-			w.disturb(func(r *http.Request) bool {
-				return r.Method == http.MethodDelete && !hasCrashed.Load() && deletions.Add(1) > 1
-			}, silence)
-			_, err := w.Remove(w.asCommand(), acme, "large", 0)
-			w.refuses(err, "doesn't answer")
-			hasCrashed.Store(true)
+			full := w.s3
+			for _, stopsAtManifest := range []bool{true, false} { // as a crash before and after its deletion would
+				w.disturb(func(r *http.Request) bool {
+					return r.Method == http.MethodDelete && strings.HasSuffix(r.URL.Path, manifest) == stopsAtManifest
+				}, silence)
+				_, err := w.Remove(w.asCommand(), acme, "large", 0)
+				w.refuses(err, "doesn't answer")
+				w.stores(2*mib, 3*mib)
+				w.s3 = full
+			}
 			hasRoom.Store(true)
 			w.refuses(w.as(acme, nil, "large").Put(w.t.Context(), &volume.Copy{Dir: w.dirWith(files{"a": noise(1, 2*mib)})}), "404")
 
 			hasRoom.Store(false)
-			_, err = w.Remove(w.asCommand(), acme, "large", 0)
+			_, err := w.Remove(w.asCommand(), acme, "large", 0)
 			w.refuses(err, "remove it again later")
 			w.stores(1, mib)
 			hasRoom.Store(true)
