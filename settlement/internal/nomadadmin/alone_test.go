@@ -20,7 +20,9 @@ func addNode(t *testing.T, s *Servers) {
 	node := map[string]any{
 		"ID": "33333333-3333-3333-3333-333333333333", "SecretID": "44444444-4444-4444-4444-444444444444", "Name": "h1", "Datacenter": "dc1", "Status": "ready",
 		"Attributes": map[string]string{"driver.joule": "1", "kernel.name": "linux", "nomad.version": "1.6.2"},
-		"NodeResources": map[string]any{"Cpu": map[string]any{"CpuShares": 10_000}, "Memory": map[string]any{"MemoryMB": 10_000}, "Disk": map[string]any{"DiskMB": 10_000},
+		"NodeResources": map[string]any{
+			"Cpu":    map[string]any{"CpuShares": 10_000, "TotalCpuCores": 1, "ReservableCpuCores": []any{0}},
+			"Memory": map[string]any{"MemoryMB": 10_000}, "Disk": map[string]any{"DiskMB": 10_000},
 			"Networks": []any{map[string]any{"Mode": "host", "Device": "lo", "IP": "127.0.0.1", "CIDR": "127.0.0.1/32"}}},
 	}
 	testkit.NoError(t, s.call(t.Context(), "Node.Register", map[string]any{"Node": node}, &struct{}{}))
