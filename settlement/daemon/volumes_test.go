@@ -70,7 +70,7 @@ func TestV1_FollowersLeaveTheCatalogToTheLeader(t *testing.T) {
 	}
 }
 
-func TestV7_TheLimitInTheConfiguration(t *testing.T) {
+func TestTheBucketsLimitInTheConfiguration(t *testing.T) {
 	block := func(line string) (Config, error) {
 		return load(t, "data_dir = \"/data\"\nvolumes {\n"+line+"\ns3 {\nurl = \"https://s3.test/b\"\naccess_key = \"id\"\nsecret_key_file = \"/key\"\n}\n}")
 	}

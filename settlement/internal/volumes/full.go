@@ -10,7 +10,7 @@ import (
 )
 
 // A full bucket can't take a change of the catalog, but SeaweedFS still takes an empty object. So a server can record a
-// removal in the name of an empty object of the journal: a mark (rule V6). Release 0.7 takes a mark for a claim.
+// removal in the name of an empty object of the journal: a mark. Release 0.7 takes a mark for a claim.
 
 // removal names a snapshot, or with snapshot 0 a whole volume. The zero value removes nothing.
 type removal struct{ volume, snapshot uint64 }

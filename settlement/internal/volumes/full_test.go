@@ -49,7 +49,7 @@ func (w *world) stores(least, most uint64) {
 	}
 }
 
-func TestV6_AFullBucketCanBeEmptied(t *testing.T) {
+func TestAFullBucketCanBeEmptied(t *testing.T) {
 	for name, fault := range fullBuckets {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(w *world) {
@@ -86,7 +86,7 @@ func TestV6_AFullBucketCanBeEmptied(t *testing.T) {
 	}
 }
 
-func TestV6_AFailedSaveNamesTheCause(t *testing.T) {
+func TestAFailedSaveNamesTheCause(t *testing.T) {
 	const cause = "is full or refuses writes"
 	for name, fault := range fullBuckets {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestV6_AFailedSaveNamesTheCause(t *testing.T) {
 	})
 }
 
-func TestV6_AFullBucketKeepsARemovalsGuards(t *testing.T) {
+func TestAFullBucketKeepsARemovalsGuards(t *testing.T) {
 	for _, refusesMarks := range []bool{false, true} {
 		inVirtualTime(t, func(w *world) {
 			old := w.put("work", files{"a": "0"})
@@ -146,7 +146,7 @@ func TestV6_AFullBucketKeepsARemovalsGuards(t *testing.T) {
 	}
 }
 
-func TestV6_TheCleanUpFinishesARemovalWithoutRoom(t *testing.T) {
+func TestTheCleanUpFinishesARemovalWithoutRoom(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.put("large", files{"a": noise(1, 2*mib)})
 		time.Sleep(time.Hour)
@@ -163,7 +163,7 @@ func TestV6_TheCleanUpFinishesARemovalWithoutRoom(t *testing.T) {
 }
 
 // The rollback fails, and its write arrives only after its snapshot's objects are deleted.
-func TestV6_ALateWriteBringsNoRemovedSnapshotBack(t *testing.T) {
+func TestALateWriteBringsNoRemovedSnapshotBack(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		old := w.put("work", files{"a": "1"})
 		w.put("work", files{"a": "2"})
@@ -187,7 +187,7 @@ func TestV6_ALateWriteBringsNoRemovedSnapshotBack(t *testing.T) {
 }
 
 // Room returns for a moment, and another server commits a snapshot with the objects that the removal would delete.
-func TestV6_AMarkYieldsToAnotherServersWrite(t *testing.T) {
+func TestAMarkYieldsToAnotherServersWrite(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		old := w.put("work", files{"a": "1"})
 		w.put("work", files{"a": "2"})
@@ -206,7 +206,7 @@ func TestV6_AMarkYieldsToAnotherServersWrite(t *testing.T) {
 	})
 }
 
-func TestV6_ARemovalWhoseAnswerIsLateSucceeds(t *testing.T) {
+func TestARemovalWhoseAnswerIsLateSucceeds(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.put("work", files{"a": "1"})
 		plain := w.s3
@@ -220,7 +220,7 @@ func TestV6_ARemovalWhoseAnswerIsLateSucceeds(t *testing.T) {
 	})
 }
 
-func TestV6_ABucketThatRefusesMarksLosesTheFilesFirst(t *testing.T) {
+func TestABucketThatRefusesMarksLosesTheFilesFirst(t *testing.T) {
 	for _, hasOldServer := range []bool{false, true} {
 		inVirtualTime(t, func(w *world) {
 			w.hasOldServer.Store(hasOldServer)
@@ -252,7 +252,7 @@ func TestV6_ABucketThatRefusesMarksLosesTheFilesFirst(t *testing.T) {
 	}
 }
 
-func TestV6_AnotherFaultDeletesNothing(t *testing.T) {
+func TestAnotherFaultDeletesNothing(t *testing.T) {
 	for _, status := range []int{http.StatusForbidden, http.StatusInternalServerError, http.StatusServiceUnavailable} {
 		inVirtualTime(t, func(w *world) {
 			w.put("work", files{"a": noise(1, mib)})

@@ -119,7 +119,7 @@ func (s *Store) Limit(ctx context.Context, customer ledger.Customer, name string
 }
 
 // Remove deletes a snapshot that isn't the newest, or with 0 the volume. It returns the volume as it was.
-// It needs no room in the bucket (rule V6).
+// It needs no room in the bucket.
 func (s *Store) Remove(ctx context.Context, customer ledger.Customer, name string, id uint64) (v *joulev1.Volume, _ error) {
 	if err := checkName(name); err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 // tallyLife is how long a server trusts what it has read of a catalog. The leader's clean-up reads each one sooner.
 const tallyLife = 2 * cleanUpEvery
 
-// tally sums up what all customers store, for the bucket's limit (rule V7).
+// tally sums up what all customers store, for the bucket's limit.
 type tally struct {
 	mu     sync.Mutex
 	bytes  map[string]uint64 // by owner

@@ -32,7 +32,7 @@ func (w *world) staysWithinTotal() (stored uint64) {
 	return stored
 }
 
-func TestV7_TheLimitCountsAllCustomers(t *testing.T) {
+func TestTheLimitCountsAllCustomers(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.put("large", files{"a": noise(1, 3*mib)})
 		w.restartWithTotal(4 * mib)
@@ -51,7 +51,7 @@ func TestV7_TheLimitCountsAllCustomers(t *testing.T) {
 	})
 }
 
-func TestV7_CustomersWhoSaveAtOnceShareTheLimit(t *testing.T) {
+func TestCustomersWhoSaveAtOnceShareTheLimit(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.restartWithTotal(7 * mib / 2)
 		plain := w.s3
@@ -72,7 +72,7 @@ func TestV7_CustomersWhoSaveAtOnceShareTheLimit(t *testing.T) {
 }
 
 // The quota's leeway would let the task store four times as much.
-func TestV7_ATaskGetsNoLeeway(t *testing.T) {
+func TestATaskGetsNoLeeway(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.quota = 4 * mib
 		w.restartWithTotal(4 * mib)
@@ -101,7 +101,7 @@ func TestV7_ATaskGetsNoLeeway(t *testing.T) {
 }
 
 // A customer without money can still make its catalog grow.
-func TestV7_CatalogsCount(t *testing.T) {
+func TestCatalogsCount(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.restartWithTotal(2 * mib)
 		testkit.Must(w.Limit(w.t.Context(), rival, "empty", []string{strings.Repeat("x", 3*mib/2)}))
@@ -109,7 +109,7 @@ func TestV7_CatalogsCount(t *testing.T) {
 	})
 }
 
-func TestV7_AServerCountsWhatAnotherHasSigned(t *testing.T) {
+func TestAServerCountsWhatAnotherHasSigned(t *testing.T) {
 	for _, becomesLeader := range []bool{true, false} {
 		inVirtualTime(t, func(w *world) {
 			w.restartWithTotal(4 * mib)
@@ -129,7 +129,7 @@ func TestV7_AServerCountsWhatAnotherHasSigned(t *testing.T) {
 	}
 }
 
-func TestV7_ACatalogThatCanNotBeReadIsNotAnEmptyOne(t *testing.T) {
+func TestACatalogThatCanNotBeReadIsNotAnEmptyOne(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		testkit.NoError(w.t, w.write(w.as(rival, nil, "work"), files{"a": noise(1, 3*mib)}))
 		w.restartWithTotal(4 * mib)
