@@ -49,7 +49,7 @@ func (w *world) stores(least, most uint64) {
 	}
 }
 
-func TestAFullBucketCanBeEmptied(t *testing.T) {
+func TestV6_AFullBucketCanBeEmptied(t *testing.T) {
 	for name, fault := range fullBuckets {
 		t.Run(name, func(t *testing.T) {
 			inVirtualTime(t, func(w *world) {
@@ -86,7 +86,7 @@ func TestAFullBucketCanBeEmptied(t *testing.T) {
 	}
 }
 
-func TestAFailedSaveNamesTheCause(t *testing.T) {
+func TestV6_AFailedSaveNamesTheCause(t *testing.T) {
 	const cause = "is full or refuses writes"
 	for name, fault := range fullBuckets {
 		t.Run(name, func(t *testing.T) {

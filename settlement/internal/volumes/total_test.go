@@ -32,7 +32,7 @@ func (w *world) staysWithinTotal() (stored uint64) {
 	return stored
 }
 
-func TestTheLimitCountsAllCustomers(t *testing.T) {
+func TestV7_TheLimitCountsAllCustomers(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.put("large", files{"a": noise(1, 3*mib)})
 		w.restartWithTotal(4 * mib)
@@ -72,7 +72,7 @@ func TestCustomersWhoSaveAtOnceShareTheLimit(t *testing.T) {
 }
 
 // The quota's leeway would let the task store four times as much.
-func TestATaskGetsNoLeeway(t *testing.T) {
+func TestV7_ATaskGetsNoLeeway(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.quota = 4 * mib
 		w.restartWithTotal(4 * mib)
