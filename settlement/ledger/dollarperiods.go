@@ -141,8 +141,8 @@ func (b *claimBook) latest() *claimPeriod { return &b.periods[len(b.periods)-1] 
 
 // dropPeriod fixes the price of the payouts that are smallest for their age, so that tiny payouts can't push a
 // large one out. It merges their period with the next. current is the book with its pending changes.
-// The price follows from the earlier periods of basis.
-func (b *claimBook) dropPeriod(current, basis *claimBook) {
+// The price follows from the earlier periods of basis. It returns the number of the period that is gone.
+func (b *claimBook) dropPeriod(current, basis *claimBook) uint32 {
 	weight := func(p *claimPeriod) NUSD {
 		return plus(p.payouts.Dollars, worth(int64(p.payouts.Amount), p.highest)) / NUSD(max(1, b.latest().number-p.number))
 	}
@@ -168,9 +168,10 @@ func (b *claimBook) dropPeriod(current, basis *claimBook) {
 			sold = paid.sold - earlier.sold
 		}
 	}
+	dropped := b.periods[least].number
 	if least == 0 {
 		b.dropOldest()
-		return
+		return dropped
 	}
 	next := &b.periods[least+1]
 	next.earned = next.earned.plus(b.periods[least].earned)
@@ -178,6 +179,7 @@ func (b *claimBook) dropPeriod(current, basis *claimBook) {
 	next.takenBack = next.takenBack.plus(taken)
 	b.sold -= sold
 	b.periods = slices.Delete(b.periods, least, least+1)
+	return dropped
 }
 
 // dropOldest fixes the prices of the oldest period, and adds what it leaves to the next period.

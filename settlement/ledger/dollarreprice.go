@@ -84,7 +84,9 @@ func (l *Ledger) saveBook(b *claimBook) {
 		if !l.follows(RevisionUndo) {
 			basis = l.withPending(b)
 		}
-		b.dropPeriod(l.withPending(b), basis)
+		sold := b.sold
+		dropped := b.dropPeriod(l.withPending(b), basis)
+		l.forgetSold(b.supplier, dropped, sold-b.sold)
 	}
 	current := l.withPending(b)
 	payouts := current.fold().last.payouts

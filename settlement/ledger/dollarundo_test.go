@@ -74,6 +74,7 @@ func (o outcome) isWithin(other outcome, nj int64) bool {
 // Each script gives the same as another without its undone events. A command that has to wait is repeated, or left out of both.
 func TestM20_UndoneEventsLeaveNoTrace(t *testing.T) {
 	sales := strings.Repeat(" L125 S20 L1000 S20", 70)
+	soldOut := strings.Repeat(" L1000 S49", 140)
 	payouts := strings.Repeat(" L125 J1500 L1000 J1500", 70)
 	for _, c := range []struct {
 		name          string
@@ -98,6 +99,10 @@ func TestM20_UndoneEventsLeaveNoTrace(t *testing.T) {
 		{"a report's fine beside a voided cover", tradersStake, "L1000 G100 e900 L1000 R1 F1 V900", "L1000 G100 L1000 R1 F1", 0, 4800},
 		{"a voided fine that has moved a payout", tradersStake, "L125 L125 J4002 L1000 J26 f908 L125 R3 E3 L500 V3 R2 F2",
 			"L125 L125 J4002 L1000 J26 f908 L125 L500 R2 F2", 0, 5459},
+		{"a dismissed report after 140 sales", 0, soldOut + " L1000 e900 L1000 R142 V142", soldOut + " L1000 e900 L1000", 0, 4900},
+		{"the same with a stake", tradersStake, soldOut + " L1000 e900 L1000 R142 V142", soldOut + " L1000 e900 L1000", 0, 4900},
+		{"a void after 140 sales and another fine", tradersStake, soldOut + " L1000 e100 f900 L1000 V100", soldOut + " L1000 f900 L1000", 0, 4900},
+		{"a cancellation after 140 sales and a fine", tradersStake, soldOut + " L1000 j100 f900 L1000 N100", soldOut + " L1000 f900 L1000", 0, 4900},
 		{"two voids", tradersStake, "L1000 e300 e400 f900 V300 V400", "L1000 f900", 0, 0},
 		{"a later fine that is voided too", tradersStake, "L1000 e400 e900 V400 V900", "L1000", 0, 4900},
 		{"a fine that found no stake", 300, "L1000 e700 f900 V700 L1000", "L1000 f900 L1000", 0, 4900},

@@ -22,6 +22,16 @@ func (i *fineIssue) Fields(f *Fields) {
 	Num(f, "added", &i.added)
 }
 
+// forgetSold follows when a period's sales leave claimBook.sold. Otherwise the fines issued
+// in that period or later would take those sales' JOULE for spare.
+func (l *Ledger) forgetSold(supplier SupplierID, period uint32, sold NJ) {
+	for _, id := range l.finesOf[supplier] {
+		if l.fines.get(int(id)).FromClaim.Issue.periods.end > period {
+			l.fines.edit(int(id)).FromClaim.Issue.left -= sold
+		}
+	}
+}
+
 // retakenRef is the reference of what moves after a fine's issue. Receipts require that the transfers
 // with the fine's own reference add up to what it took then.
 func retakenRef(id FineID) string { return ref("retaken", id) }
