@@ -21,8 +21,16 @@ func (in *inbound) safeAppend(call *raft.AppendEntriesRequest) *raft.AppendEntri
 	// It refuses a call that begins inside its snapshot, where the log may be gone. Committed
 	// entries are the same everywhere, so the call can begin at the snapshot's end instead.
 	index, term := in.covered.end()
-	if call.PrevLogEntry < index && index <= call.LeaderCommitIndex {
-		known := min(index, checked) - call.PrevLogEntry
+	if call.PrevLogEntry >= index || index > call.LeaderCommitIndex {
+		return &safe
+	}
+	known := min(index, checked) - call.PrevLogEntry
+	knownTerm := call.PrevLogTerm
+	if known > 0 {
+		knownTerm = call.Entries[known-1].Term
+	}
+	// A later Raft term inside the snapshot shows that the snapshot is of a Restore that was never committed.
+	if knownTerm <= term {
 		safe.PrevLogEntry, safe.PrevLogTerm, safe.Entries = index, term, call.Entries[known:]
 	}
 	return &safe
@@ -57,6 +65,6 @@ func (in *inbound) answerKnownSnapshot(call raft.RPC, snapshot *raft.InstallSnap
 
 // skipSnapshot answers a call after reading its snapshot, which stands before the connection's next call.
 func skipSnapshot(call raft.RPC, response any, err error) {
-	_, _ = io.Copy(io.Discard, call.Reader) // if the connection is broken, so is the answer's way
+	_, _ = io.Copy(io.Discard, call.Reader) // a broken connection fails the answer too
 	call.Respond(response, err)
 }

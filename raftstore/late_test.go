@@ -90,6 +90,12 @@ func TestP2_AnUncommittedSnapshotAcknowledgesNothing(t *testing.T) {
 	if f.append(3, 5, 2, 7, 3, 5) {
 		t.Error("it has acknowledged entries that it doesn't have")
 	}
+	// Much later, the leader's log has passed the snapshot. A refusal makes it step back, until it sends its own snapshot.
+	for _, call := range [][2]uint64{{restoreGap - 1, restoreGap + 3}, {restoreGap - 9, restoreGap - 5}} {
+		if f.append(4, call[0], 3, call[1], 3, restoreGap+3) {
+			t.Errorf("it has acknowledged entries %d to %d on top of another history", call[0]+1, call[1])
+		}
+	}
 }
 
 // The process dies between storing a snapshot and dropping the longer log that it contradicts.

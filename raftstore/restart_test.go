@@ -155,3 +155,17 @@ func TestP1_OnlyALogInDoubtIsCopied(t *testing.T) {
 		t.Errorf("got %q, %q after one start, and %q after two; want one copy", original, copied, got)
 	}
 }
+
+// A server on a full disk starts again and again, and must not take the room that its operator frees.
+func TestP1_AFailedCopyLeavesNoFile(t *testing.T) {
+	t.Parallel()
+	disk, meta := logWithUnsyncedEnd(t)
+	files := disk.Paths(diskDir)
+	disk.Capacity = 5000 // one segment
+	if _, err := openDisk(disk, meta.On(disk)); !errors.Is(err, faultfs.ErrFull) {
+		t.Errorf("got %v, want a full disk", err)
+	}
+	if got := disk.Paths(diskDir); !slices.Equal(got, files) {
+		t.Errorf("got the files %q, want %q", got, files)
+	}
+}

@@ -43,7 +43,7 @@ func openWALIn(dir string, segmentBytes int, meta types.MetaStore, vfs types.VFS
 	}
 	filer := segment.NewFiler(dir, vfs)
 	if err := renewTail(dir, meta, filer, m, log); err != nil {
-		return nil, asDamage(fmt.Errorf("mend the newest segment: %w", err))
+		return nil, asDamage(fmt.Errorf("rewrite the newest segment: %w", err))
 	}
 	w, err := wal.Open(dir, wal.WithLogger(log), wal.WithSegmentSize(segmentBytes), wal.WithMetaStore(meta), wal.WithSegmentFiler(filer))
 	return w, asDamage(err)
@@ -110,11 +110,12 @@ func renewTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mar
 		return err
 	}
 	fresh, err := filer.Create(info)
-	if err != nil {
-		return err
+	if err == nil {
+		defer fresh.Close()
+		err = fresh.Append(entries)
 	}
-	defer fresh.Close()
-	if err := fresh.Append(entries); err != nil {
+	if err != nil {
+		_ = filer.Delete(info.BaseIndex, info.ID) // or each start on a full disk would take the room that was freed for it
 		return err
 	}
 	state.Segments[n-1] = info
