@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"syscall"
 
 	"github.com/joulecloud/joule/internal/atomicfile"
 )
@@ -33,11 +34,14 @@ func Purge(dir string, names ...string) error {
 	if err := atomicfile.SyncDir(dir); err != nil {
 		return err
 	}
-	// A parent that this user can't read was set up by someone else.
-	if err := atomicfile.SyncDir(filepath.Dir(dir)); err != nil && !errors.Is(err, fs.ErrPermission) {
-		return err
+	err := atomicfile.SyncDir(filepath.Dir(dir))
+	// If this user can't read the parent, or its file system can't sync, someone else has created dir.
+	for _, foreign := range []error{fs.ErrPermission, syscall.EINVAL, syscall.EROFS, errors.ErrUnsupported} {
+		if errors.Is(err, foreign) {
+			return nil
+		}
 	}
-	return nil
+	return err
 }
 
 func purgeFile(path string) error {
