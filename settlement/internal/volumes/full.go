@@ -135,6 +135,9 @@ func (s *Store) deleteThenRemove(ctx context.Context, owner, name string, change
 	if err := change(c); err != nil { // c is a copy, so this only checks
 		return err
 	}
+	if _, err := c.find(name); err == nil { // an earlier try has removed the volume, and a new one has its name
+		return nil
+	}
 	if err := s.deleteAll(ctx, manifests); err != nil {
 		return err
 	}

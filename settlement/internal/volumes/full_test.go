@@ -264,3 +264,12 @@ func TestAnotherFaultDeletesNothing(t *testing.T) {
 		})
 	}
 }
+
+// An earlier try's write has removed the volume, so its change does nothing now. A new volume has the name.
+func TestALateRemovalSparesANewVolume(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		w.put("work", files{"a": "new"})
+		testkit.NoError(w.t, w.deleteThenRemove(w.asCommand(), ownerOf(acme), "work", func(*catalog) error { return nil }))
+		w.has("work", 0, files{"a": "new"})
+	})
+}

@@ -135,7 +135,8 @@ func TestACatalogThatCanNotBeReadIsNotAnEmptyOne(t *testing.T) {
 		w.restartWithTotal(4 * mib)
 		w.disturb(func(r *http.Request) bool { return strings.Contains(r.URL.Path, "rival") }, answering(http.StatusForbidden))
 		for range 2 {
-			w.refuses(w.write(w.as(acme, nil, "work"), files{"a": noise(2, 2*mib)}), "403")
+			err := w.write(w.as(acme, nil, "work"), files{"a": noise(2, 2*mib)})
+			w.refuses(err, "the server's log says why") // the cause can name another customer
 		}
 	})
 }

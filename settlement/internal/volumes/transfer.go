@@ -329,7 +329,8 @@ func (st *step) sign(ctx context.Context) error {
 			return err
 		}
 		if err := st.store.countAll(ctx); err != nil {
-			return err
+			st.store.Log.WarnContext(ctx, "can't sum up the bucket for volumes.total_gib, so no uploads are signed", "error", err) // it may name another customer
+			return refuse(unavailable, "the server can't tell how full the region's bucket for volumes is: try again; the server's log says why")
 		}
 	}
 	var downloaded downloads
