@@ -59,7 +59,7 @@ var ownProbe = nomad.JobID{Namespace: api.DefaultNamespace, ID: probeJob}
 
 // checkUnused refuses a Nomad with customers' jobs, secrets or variables, which a restore would destroy.
 func (s *Servers) checkUnused(ctx context.Context) error {
-	const refusal = "it would destroy the %s %q in the namespace %q: remove that, or empty Nomad again as docs/guides/operator/recovery.md says"
+	const refusal = "it would destroy the %s %q in the namespace %q: remove that first"
 	everywhere := query(ctx)
 	everywhere.Namespace = api.AllNamespacesNamespace
 	jobs, _, err := s.API.Jobs().List(everywhere)
