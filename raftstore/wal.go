@@ -111,7 +111,7 @@ func renewTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mar
 	}
 	fresh, err := filer.Create(info)
 	if err == nil {
-		defer fresh.Close()
+		defer func() { _ = fresh.Close() }() // Append has synced it
 		err = fresh.Append(entries)
 	}
 	if err != nil {
