@@ -78,6 +78,9 @@ func entriesOf(all []position) (entries []position) {
 	return entries
 }
 
+// fullWriteWait bounds a write that has an alternative, because a write to a full bucket may hang.
+const fullWriteWait = repeatFor + 2*answerTime
+
 // marking is a storage that saves a removal as a mark.
 type marking struct {
 	journal

@@ -273,3 +273,21 @@ func TestALateRemovalSparesANewVolume(t *testing.T) {
 		w.has("work", 0, files{"a": "new"})
 	})
 }
+
+// Customers copy a volume out before they remove it.
+func TestV6_AFullBucketCanBeRead(t *testing.T) {
+	for name, fault := range fullBuckets {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(w *world) {
+				w.put("work", files{"a": "1"})
+				time.Sleep(24 * time.Hour) // so that the read is worth a note
+				w.fill(fault)
+				v, dir := w.as(acme, nil, "work"), w.t.TempDir()
+				testkit.NoError(w.t, v.BeginFetch(w.asCommand(), 0))
+				testkit.Must(v.Get(w.t.Context(), &volume.Copy{Dir: dir}))
+				w.dirHas(dir, files{"a": "1"})
+				w.refuses(v.Choose(w.asCommand(), 0), "bucket") // a run's snapshot must not expire (rule V2)
+			})
+		})
+	}
+}

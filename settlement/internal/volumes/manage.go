@@ -145,7 +145,7 @@ func (s *Store) Remove(ctx context.Context, customer ledger.Customer, name strin
 		return nil
 	}
 	owner := ownerOf(customer)
-	writing, cancel := context.WithTimeout(ctx, repeatFor+2*answerTime) // a write to a full bucket may hang
+	writing, cancel := context.WithTimeout(ctx, fullWriteWait)
 	defer cancel()
 	err := s.update(writing, owner, change)
 	if err == nil {

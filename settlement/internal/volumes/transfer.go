@@ -203,12 +203,23 @@ func (st *step) read(ctx context.Context) error {
 	if st.task != nil {
 		st.Snapshot = st.mount().Snapshot
 	}
-	storesUse := st.task == nil
-	return st.run(ctx, storesUse, func(_ *catalog, r *record) (err error) {
+	choose := func(_ *catalog, r *record) (err error) {
 		st.result.Snapshot, err = r.snapshot(st.Snapshot)
 		r.noteRead(st.result.Snapshot, st.Tentative)
 		return err
-	})
+	}
+	storesUse := st.task == nil
+	if !storesUse || !st.Tentative {
+		return st.run(ctx, storesUse, choose)
+	}
+	// A download can do without the note, so that customers can copy their files out of a full bucket.
+	writing, cancel := context.WithTimeout(ctx, fullWriteWait)
+	defer cancel()
+	err := st.run(writing, true, choose)
+	if isBucketFault(err) {
+		return st.run(ctx, false, choose)
+	}
+	return err
 }
 
 func (st *step) write(ctx context.Context) error {
