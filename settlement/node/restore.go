@@ -17,7 +17,7 @@ import (
 )
 
 // ErrHistory is returned for a restore into a cluster that has a history.
-var ErrHistory = errors.New("this cluster has a history already: a backup goes into a new one")
+var ErrHistory = errors.New("this cluster has a history already: a backup goes into a new one, unless only Nomad's state is to be restored (--only-nomad)")
 
 // ErrRestoring is returned for commands while a backup is being restored.
 var ErrRestoring = errors.New("a backup is being restored")

@@ -40,7 +40,8 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	switch _, err := ping(ctx); {
 	case errors.Is(err, nomad.ErrForbidden):
 		a.add("nomad_refuses", critical, about("servers"), "Nomad refuses the token of "+o.src.Server+", so no new task starts through that server.",
-			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/guides/operator/nomad.md has the token's policy.")
+			"Put a valid token into its `nomad_token_file`; nothing has to restart. docs/guides/operator/nomad.md has the token's policy. "+
+				"If Nomad has lost its data, docs/guides/operator/recovery.md restores it.")
 	case errors.Is(err, errSlow):
 		a.add("nomad_unreachable", warning, about("servers"), "Nomad hasn't answered "+o.src.Server+" within a second.", "If this persists, check `nomad server members`.")
 		o.nomadProbeAlert(&a)
