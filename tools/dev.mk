@@ -234,7 +234,7 @@ build/opentofu/bin/tofu:
 .PHONY: sim
 sim: ## run simulated clusters on broken networks and disks (SIM_TIME=1m, at least SIM_RUNS=1; SIM_SEED=n SIM_TIME=0s replays one exactly)
 	SIM_TIME=$(or $(SIM_TIME),1m) SIM_SEED=$(or $(SIM_SEED),$$RANDOM$$RANDOM) \
-		$(GO) run ./tools/simreplay build/simreplay -v -count=1 -timeout 0 -run 'TestSimulation|TestASeedRepeats' ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
+		$(GO) run ./tools/simreplay build/simreplay -v -count=1 -failfast -timeout 0 -run 'TestSimulation|TestTheSameSeed' ./tools/sim | grep -v -e '--- PASS: TestSimulation/' -e '=== RUN'
 
 .PHONY: soak
 soak: $(TOOLS)/gotest ## run three servers for a month of virtual time: build/soak/soak.csv (DAYS=31 TASKS=2, LENGTH=30m for short leases); from DAYS=70 on, one server with LEASES=10000 a day: soak.json

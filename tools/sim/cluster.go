@@ -182,7 +182,9 @@ func (s *server) start() bool {
 			s.c.count("flips found")
 			s.unflip()
 		default:
-			s.c.tb.Errorf("%s: start: %v\n%s", s.id, err, s.describe())
+			if !s.c.tb.Failed() { // each further try would say the same
+				s.c.tb.Errorf("%s: start: %v\n%s", s.id, err, s.describe())
+			}
 		}
 		return false
 	}
@@ -207,7 +209,8 @@ func broken(err error) bool {
 
 // describe says what is on a server's disk; s.mu is held.
 func (s *server) describe() string {
-	out := fmt.Sprintf("on disk: %+v\n", s.meta)
+	state, _ := s.meta.Load(logDir) // it can't fail
+	out := fmt.Sprintf("segments: %+v\n", state)
 	if snaps, err := openSnapshots(s.disk, s.c.log); err == nil {
 		metas, _ := snaps.List()
 		for _, m := range metas {

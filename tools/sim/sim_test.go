@@ -23,7 +23,7 @@ import (
 // TestSimulation runs clusters one after another for SIM_TIME (default: a
 // few) and at least SIM_RUNS times, each with the next seed from SIM_SEED on (default: see testseed; make sim: random).
 func TestSimulation(t *testing.T) {
-	seed := testseed.Get(t, "SIM_SEED")
+	seed := firstSeed(t)
 	budget := 10 * time.Second
 	if testing.Short() {
 		budget = 2 * time.Second
@@ -57,6 +57,14 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d runs, last seed %d: %v", runs, seed-1, total)
 }
 
+// firstSeed is testseed's. That package's hint would name the first seed of many, and a build without the overlay.
+func firstSeed(t *testing.T) (seed uint64) {
+	if !t.Run("first seed", func(t *testing.T) { seed = testseed.Get(t, "SIM_SEED") }) {
+		t.FailNow()
+	}
+	return seed
+}
+
 // inBubble runs a cluster's life in virtual time.
 func inBubble(t *testing.T, counts map[string]int, life func(*testing.T)) {
 	defer func() {
@@ -84,7 +92,7 @@ func (c *cluster) stop() {
 	c.closing.Wait()
 }
 
-// replay_test.go sets these if the runtime lets a seed decide the order of goroutines.
+// simreplay_test.go sets these if the runtime lets a seed decide the order of goroutines.
 var (
 	replayable  bool
 	seedRuntime = func(uint64) (undo func()) { return func() {} }

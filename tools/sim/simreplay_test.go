@@ -15,8 +15,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/joulecloud/joule/internal/testseed"
 )
 
 // This file needs the runtime that tools/simreplay builds.
@@ -38,8 +36,8 @@ func init() {
 }
 
 // Each seed runs here after other seeds, and alone in a new process.
-func TestASeedRepeatsInAnotherProcess(t *testing.T) {
-	first := testseed.Get(t, "SIM_SEED")
+func TestTheSameSeedRepeatsInAnotherProcess(t *testing.T) {
+	first := firstSeed(t)
 	if os.Getenv("SIM_CHILD") != "" {
 		fmt.Println(run(t, first))
 		return
