@@ -117,6 +117,9 @@ func OpenWith(dir string, o Options) (_ *Journal, err error) {
 	if err := j.openTail(); err != nil {
 		return nil, err
 	}
+	if err := j.renewTornMark(); err != nil {
+		return nil, err
+	}
 	j.loadGroups()
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -48,6 +48,20 @@ func readMark(fs FS, dir, name string) (uint64, error) {
 	return binary.LittleEndian.Uint64(b), nil
 }
 
+// renewTornMark syncs the journal if its mark was written but can't be read. Until the next
+// snapshot, a start would otherwise take any damage for a torn tail, and cut off all that follows.
+func (j *Journal) renewTornMark() error {
+	size, err := j.synced.f.Size()
+	if err != nil || size == 0 {
+		return err
+	}
+	seq, err := readMark(j.fs, j.dir, syncedName)
+	if err != nil || seq > 0 {
+		return err
+	}
+	return j.Sync()
+}
+
 // write returns when the mark is on disk: with an older one, damage to a synced
 // block would pass for a torn tail.
 func (m *mark) write(seq uint64) error {

@@ -1,9 +1,11 @@
 package journal_test
 
 import (
+	"errors"
 	"math/rand/v2"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/raftstore/faultfs"
 	"github.com/joulecloud/joule/settlement/journal"
 	"github.com/joulecloud/joule/tools/sim"
@@ -36,5 +38,25 @@ func TestP1_ARestartedJournalSyncsWhatItFinds(t *testing.T) {
 			all := journaled{appended: len(blocks), synced: len(blocks)}
 			all.holds(t, disk.Restart(rand.New(rand.NewPCG(1, 1)), faultfs.KeptNothing), blocks, encoded)
 		}
+	}
+}
+
+// Without its mark, a later start would take a damaged block for a torn tail, and cut off all that follows it.
+func TestP1_AStartWritesATornMarkAgain(t *testing.T) {
+	t.Parallel()
+	blocks, encoded := journal.NewChain(10)
+	disk := faultfs.New()
+	open := func() (*journal.Journal, error) { return journal.OpenSized(sim.JournalFS(disk), "/journal", 1<<20) }
+	first := testkit.Must(open())
+	use(first, blocks, encoded)
+	testkit.NoError(t, first.Close())
+	disk.Flip("/journal/synced", 0)
+
+	second := testkit.Must(open())
+	disk = disk.Kill()
+	_ = second.Close() // its disk is gone
+	disk.Flip("/journal/journal-00000000000000000001.jl", 8*200)
+	if _, err := open(); !errors.As(err, new(*journal.CorruptError)) {
+		t.Errorf("got %v, want a CorruptError", err)
 	}
 }
