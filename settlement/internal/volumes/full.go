@@ -121,10 +121,13 @@ func (s *Store) removeWithMark(ctx context.Context, owner string, m *removal, ch
 
 // deleteThenRemove removes a whole volume from a full bucket that refuses even a mark. The manifests go first, so after a
 // crash no upload builds on packs that are gone, and the removal can be repeated.
-func (s *Store) deleteThenRemove(ctx context.Context, owner, name string, change func(*catalog) error) error {
+func (s *Store) deleteThenRemove(ctx context.Context, owner, name string, m removal, change func(*catalog) error) error {
 	c, err := s.load(ctx, owner)
 	if err != nil {
 		return err
+	}
+	if m.volume != 0 && c.target(m) == nil { // an earlier try's write has arrived, and a new volume may have the name
+		return nil
 	}
 	r, err := c.find(name)
 	if err != nil {
@@ -137,9 +140,6 @@ func (s *Store) deleteThenRemove(ctx context.Context, owner, name string, change
 	}
 	if err := change(c); err != nil { // c is a copy, so this only checks
 		return err
-	}
-	if _, err := c.find(name); err == nil { // an earlier try has removed the volume, and a new one has its name
-		return nil
 	}
 	if err := s.deleteAll(ctx, manifests); err != nil {
 		return err

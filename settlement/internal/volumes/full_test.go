@@ -265,11 +265,13 @@ func TestAnotherFaultDeletesNothing(t *testing.T) {
 	}
 }
 
-// An earlier try's write has removed the volume, so its change does nothing now. A new volume has the name.
+// An earlier try's write has removed the volume after all. A new volume may have its name.
 func TestALateRemovalSparesANewVolume(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.put("work", files{"a": "new"})
-		testkit.NoError(w.t, w.deleteThenRemove(w.asCommand(), ownerOf(acme), "work", func(*catalog) error { return nil }))
+		for _, name := range []string{"work", "unused"} {
+			testkit.NoError(w.t, w.deleteThenRemove(w.asCommand(), ownerOf(acme), name, removal{volume: 1000}, func(*catalog) error { return nil }))
+		}
 		w.has("work", 0, files{"a": "new"})
 	})
 }
@@ -282,9 +284,13 @@ func TestV6_AFullBucketCanBeRead(t *testing.T) {
 				w.put("work", files{"a": "1"})
 				time.Sleep(24 * time.Hour) // so that the read is worth a note
 				w.fill(fault)
+				stuck, giveUp := context.WithCancel(w.t.Context())
+				defer giveUp()
+				go func() { _, _ = w.Limit(stuck, acme, "stuck", nil) }()
+				time.Sleep(time.Second)
 				v, dir := w.as(acme, nil, "work"), w.t.TempDir()
 				testkit.NoError(w.t, v.BeginFetch(w.asCommand(), 0))
-				testkit.Must(v.Get(w.t.Context(), &volume.Copy{Dir: dir}))
+				testkit.Must(v.Get(w.asCommand(), &volume.Copy{Dir: dir}))
 				w.dirHas(dir, files{"a": "1"})
 				w.refuses(v.Choose(w.asCommand(), 0), "bucket") // a run's snapshot must not expire (rule V2)
 			})

@@ -155,7 +155,7 @@ func (s *Store) Remove(ctx context.Context, customer ledger.Customer, name strin
 		err = s.removeWithMark(ctx, owner, &m, change)
 	}
 	if fault, is := errors.AsType[*Error](err); is && fault.isFull && id == 0 {
-		err = s.deleteThenRemove(ctx, owner, name, change)
+		err = s.deleteThenRemove(ctx, owner, name, m, change)
 	}
 	return v, err
 }

@@ -70,6 +70,12 @@ func (s *Store) transact(ctx context.Context, owner string, t *transaction) erro
 	t.ctx, t.done = ctx, make(chan struct{})
 	found, _ := s.queues.LoadOrStore(owner, &queue{journal: &journal{store: s, owner: owner}})
 	q := found.(*queue)
+	if !t.isChange && q.isStuck() { // it reads as another server would
+		if err := s.runBatch(&journal{store: s, owner: owner}, []*transaction{t}); err != nil {
+			return err
+		}
+		return t.err
+	}
 	q.mu.Lock()
 	q.waiting = append(q.waiting, t)
 	if !q.isServed {
@@ -88,6 +94,12 @@ func (s *Store) transact(ctx context.Context, owner string, t *transaction) erro
 		}
 		return bucketFault(ctx.Err())
 	}
+}
+
+// isStuck reports whether a recent write hangs or has failed, as in a full bucket.
+func (q *queue) isStuck() bool {
+	began := q.journal.writing.Load()
+	return began != nil && time.Since(*began) >= time.Second && time.Since(*began) < 3*time.Minute
 }
 
 func (s *Store) serve(q *queue) {
