@@ -22,8 +22,8 @@ func (i *fineIssue) Fields(f *Fields) {
 	Num(f, "added", &i.added)
 }
 
-// forgetSold follows when a period's sales leave claimBook.sold. Otherwise the fines issued
-// in that period or later would take those sales' JOULE for spare.
+// forgetSold subtracts a dropped period's sales from the fines issued in that period or later,
+// which would otherwise count that JOULE as spare.
 func (l *Ledger) forgetSold(supplier SupplierID, period uint32, sold NJ) {
 	for _, id := range l.finesOf[supplier] {
 		if l.fines.get(int(id)).FromClaim.Issue.periods.end > period {

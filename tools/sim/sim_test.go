@@ -57,7 +57,7 @@ func TestSimulation(t *testing.T) {
 	t.Logf("%d runs, last seed %d: %v", runs, seed-1, total)
 }
 
-// firstSeed is testseed's. That package's hint would name the first seed of many, and a build without the overlay.
+// firstSeed calls testseed.Get in a subtest, to suppress its hint. That hint would name the first seed of many.
 func firstSeed(t *testing.T) (seed uint64) {
 	if !t.Run("first seed", func(t *testing.T) { seed = testseed.Get(t, "SIM_SEED") }) {
 		t.FailNow()
