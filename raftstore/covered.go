@@ -94,6 +94,13 @@ func (c *covered) end() (index, term uint64) {
 	return c.index, c.term
 }
 
+// replacesLastEntry reports whether the newest snapshot ends with an entry, and the dropped log ended at the same index.
+func (c *covered) replacesLastEntry(index, term uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return index > 0 && index == c.dropped && index == c.index && term == c.term
+}
+
 // reaches reports whether the newest snapshot ends at an entry or later, in the order of Snapshots.List.
 func (c *covered) reaches(index, term uint64) bool {
 	c.mu.Lock()

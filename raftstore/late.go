@@ -18,22 +18,31 @@ func (in *inbound) safeAppend(call *raft.AppendEntriesRequest) *raft.AppendEntri
 	checked := call.PrevLogEntry + uint64(len(call.Entries))
 	safe.LeaderCommitIndex = min(call.LeaderCommitIndex, checked)
 
-	// It refuses a call that begins inside its snapshot, where the log may be gone. Committed
-	// entries are the same everywhere, so the call can begin at the snapshot's end instead.
-	index, term := in.covered.end()
-	if call.PrevLogEntry >= index || index > call.LeaderCommitIndex {
-		return &safe
+	in.skipSnapshotted(&safe, call.LeaderCommitIndex)
+
+	// It would compare the snapshot's last entry with the dropped log's, and refuse the call for ever.
+	if in.covered.replacesLastEntry(safe.PrevLogEntry, safe.PrevLogTerm) {
+		safe.PrevLogEntry, safe.PrevLogTerm = 0, 0 // which it doesn't check
 	}
-	known := min(index, checked) - call.PrevLogEntry
+	return &safe
+}
+
+// skipSnapshotted lets a call begin at the snapshot's end. The library refuses one that begins
+// inside its snapshot, where the log may be gone, although committed entries are the same everywhere.
+func (in *inbound) skipSnapshotted(call *raft.AppendEntriesRequest, committed uint64) {
+	index, term := in.covered.end()
+	if call.PrevLogEntry >= index || index > committed {
+		return
+	}
+	known := min(index-call.PrevLogEntry, uint64(len(call.Entries)))
 	knownTerm := call.PrevLogTerm
 	if known > 0 {
 		knownTerm = call.Entries[known-1].Term
 	}
 	// A later Raft term inside the snapshot shows that the snapshot is of a Restore that was never committed.
 	if knownTerm <= term {
-		safe.PrevLogEntry, safe.PrevLogTerm, safe.Entries = index, term, call.Entries[known:]
+		call.PrevLogEntry, call.PrevLogTerm, call.Entries = index, term, call.Entries[known:]
 	}
-	return &safe
 }
 
 // answerKnownSnapshot confirms a snapshot whose last entry this server has already, and reports

@@ -123,3 +123,13 @@ func TestP2_AContradictedLogGoesAtTheStart(t *testing.T) {
 		t.Errorf("it starts with entry %d, want the snapshot's 8", got)
 	}
 }
+
+// The library remembers the dropped log's last entry, and takes its Raft term for the snapshot's.
+func TestP2_ASnapshotThatEndsWhereTheDroppedLogDid(t *testing.T) {
+	t.Parallel()
+	f := newFollower(t)
+	f.mustAppend(2, 1, 1, 20, 2, 1)
+	f.install(3, 20, 3)
+	f.mustAppend(3, 20, 3, 22, 3, 22)
+	f.holds(21, 3)
+}
