@@ -28,6 +28,7 @@ import (
 	"github.com/joulecloud/joule/driver/release"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/spool"
+	"github.com/joulecloud/joule/driver/statefile"
 	"github.com/joulecloud/joule/driver/telemetry"
 	"github.com/joulecloud/joule/keepalive"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -131,13 +132,15 @@ type surroundings struct {
 	inhibitSleep func(context.Context) error // see machine.InhibitSleep
 	shuttingDown func() bool                 // see machine.ShuttingDown
 
+	syncDir func(string) error // see statefile.SyncDir
+
 	reached func(from, to stage) // is told of every task; nil: nobody
 }
 
 func system() surroundings {
 	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom,
 		successorWait: successorWait, overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep,
-		shuttingDown: machine.ShuttingDown}
+		shuttingDown: machine.ShuttingDown, syncDir: statefile.SyncDir}
 }
 
 func run(ctx context.Context, cfg Config, r runner, around surroundings, log *slog.Logger) (err error) {

@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/driver/owner"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/shim"
+	"github.com/joulecloud/joule/driver/statefile"
 	"github.com/joulecloud/joule/settlement/wire"
 )
 
@@ -371,6 +372,8 @@ type rig struct {
 
 	free, uncollected time.Duration // see surroundings
 
+	adjust func(*surroundings) // of the next hostd; may be nil
+
 	t             *testing.T
 	cfg           Config
 	runner        *fakeRunner
@@ -453,6 +456,10 @@ func (r *rig) start() *rig {
 		}
 	}}
 	around.machine, around.shuttingDown = r.machine, r.poweringOff.Load
+	around.syncDir = statefile.SyncDir
+	if r.adjust != nil {
+		r.adjust(&around)
+	}
 	go func() { ended <- run(ctx, r.cfg, r.runner, around, log) }()
 	var once sync.Once
 	var err error

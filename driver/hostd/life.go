@@ -195,6 +195,12 @@ func (d *daemon) restoreFailed(t *task, left recoveredShim) error {
 // resumeStarted resumes supervising a task whose command has started, and may have ended
 // meanwhile.
 func (d *daemon) resumeStarted(t *task, left recoveredShim) error {
+	select {
+	case <-left.p.Done():
+		t.restored = t.exited
+	default:
+		t.restored = t.ready
+	}
 	return t.adopt(func(ctx context.Context) { t.hold(ctx, left.p) }, left)
 }
 

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"github.com/joulecloud/joule/driver/statefile"
 )
 
 // load takes up every task of an earlier hostd.
@@ -40,7 +38,7 @@ func (d *daemon) load() error {
 			continue
 		}
 		// The earlier hostd may have died between replacing the record and syncing its name (rule P1).
-		if err := statefile.SyncDir(dir); err != nil {
+		if err := d.around.syncDir(dir); err != nil {
 			d.log.Error("the task's record may not outlive a power failure", "task", rec.Request.ID, "error", err)
 		}
 		if err := d.resume(rec); err != nil {

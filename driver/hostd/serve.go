@@ -115,10 +115,14 @@ func (d *daemon) handler() http.Handler {
 		}
 		return d.startTask(r.Context(), req)
 	})
-	handle("GET /v1/tasks", func(*http.Request) (any, error) {
+	handle("GET /v1/tasks", func(r *http.Request) (any, error) {
 		out := []*hostapi.TaskStatus{}
 		for _, t := range d.list() {
-			out = append(out, t.status())
+			status, err := t.restoredStatus(r.Context())
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, status)
 		}
 		return out, nil
 	})
@@ -128,7 +132,7 @@ func (d *daemon) handler() http.Handler {
 			return nil, err
 		}
 		t.asked.Store(machine.Boot())
-		return t.status(), nil
+		return t.restoredStatus(r.Context())
 	})
 	handle("GET /v1/tasks/{id}/wait", func(r *http.Request) (any, error) {
 		t, err := d.task(r.PathValue("id"))

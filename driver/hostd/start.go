@@ -56,7 +56,7 @@ func (d *daemon) startTask(ctx context.Context, req *hostapi.StartRequest) (*hos
 	if t.start != nil {
 		return nil, t.start
 	}
-	return t.status(), nil
+	return t.restoredStatus(ctx)
 }
 
 // check refuses what can't be run before anything is written or asked. It looks

@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -43,6 +44,8 @@ type task struct {
 	ready    chan struct{}
 	exited   chan struct{}
 	finished chan struct{}
+	// restored is closed once a task of an earlier hostd is as far as that one may have reported. nil: it is already.
+	restored <-chan struct{}
 
 	// No lock: the starting goroutine writes start before it closes ready, and others read it only afterwards.
 	start error // if set, the task isn't listed any more
@@ -162,6 +165,19 @@ func (t *task) hasExited() bool {
 		return true
 	default:
 		return false
+	}
+}
+
+// restoredStatus waits until the task's state can't be an earlier one than an earlier hostd has reported.
+func (t *task) restoredStatus(ctx context.Context) (*hostapi.TaskStatus, error) {
+	if t.restored == nil {
+		return t.status(), nil
+	}
+	select {
+	case <-t.restored:
+		return t.status(), nil
+	case <-ctx.Done():
+		return nil, apiError(hostapi.ErrUnavailable, "the caller gave up while task %q was restored", t.id)
 	}
 }
 
