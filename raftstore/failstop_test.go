@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
 	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
 )
 
 var errDisk = errors.New("input/output error")
@@ -56,6 +58,17 @@ func TestFirstWriteErrorStopsTheServer(t *testing.T) {
 				t.Errorf("fatal: got %v, want one %v", fatal, errDisk)
 			}
 		})
+	}
+}
+
+func TestASegmentThatCanNotBeStartedIsNamed(t *testing.T) {
+	t.Parallel()
+	store := newMemStore()
+	store.failAt, store.err = 1, wal.ErrSealed
+	s := &failStop{store: store, f: newFailure(func(error) {})}
+	err := s.StoreLog(&raft.Log{Index: 1})
+	if !errors.Is(err, wal.ErrSealed) || !strings.Contains(err.Error(), "the next segment couldn't be started") {
+		t.Errorf("got %v, want the cause of the sealed segment", err)
 	}
 }
 

@@ -2,6 +2,7 @@ package audit
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -286,11 +287,37 @@ func TestF4_TheAuditChecksFinesThatAreTakenAgain(t *testing.T) {
 		"a final fine into escrow": func(ts []*ledger.Transfer) { ts[0].Credit = ts[2].Credit },
 		"an unknown fine":          func(ts []*ledger.Transfer) { ts[0].Ref = "retaken/999" },
 		"another supplier's fine":  func(ts []*ledger.Transfer) { ts[0].Ref = "retaken/1" },
+		"another lease":            func(ts []*ledger.Transfer) { ts[2].Lease++ },
 	} {
 		w := claimsScript().retakenFines()
 		forge(w.retakes())
 		if r := mustRun(t, write(t, w.blocks)); !strings.Contains(fmt.Sprint(r.Findings), "a transfer for reason 1") {
 			t.Errorf("%s: got findings %v", name, r.Findings)
+		}
+	}
+}
+
+func TestF4_TheAuditLetsOnlyStandingFinesTakeJouleAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		currency ledger.Currency
+		voided   bool
+		want     bool
+	}{
+		"a fine in escrow":                     {ledger.JOULE, false, true},
+		"a voided fine":                        {ledger.JOULE, true, false},
+		"the account in USD, of the same name": {ledger.USD, false, false},
+	} {
+		var b books
+		b.stakes.suppliers = map[ledger.SupplierID]*staker{1: {name: "fined"}}
+		b.stakes.fines = make([]fine, 1)
+		b.stakes.fines[0].Plan = ledger.FinePlan{Supplier: 1, Amount: 5}
+		if c.voided {
+			b.stakes.fines[0].state = ledger.FineVoided
+		}
+		b.dollars.mayReturn = map[string]int64{"supplier/fined": math.MaxInt64}
+		transfer := &ledger.Transfer{Reason: ledger.ReasonFine, Currency: c.currency, Amount: 5, Ref: "retaken/1"}
+		if got := b.retake(transfer, "supplier/fined", "escrow"); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
 	}
 }

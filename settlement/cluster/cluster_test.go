@@ -435,6 +435,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	if _, err := from.all[from.leader()].node.RestoreBackup(t.Context(), path); !errors.Is(err, node.ErrHistory) {
 		t.Errorf("restore into a cluster with history: got %v, want %v", err, node.ErrHistory)
+	} else if !strings.Contains(err.Error(), "--only-nomad") {
+		t.Errorf("restore into a cluster with history: got %v, want the flag that restores Nomad alone", err)
 	}
 	from.put(0, "goes-on")
 

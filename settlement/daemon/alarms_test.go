@@ -226,6 +226,9 @@ func TestEveryAlarmRings(t *testing.T) {
 		}
 	}
 	d.rings(0, "nomad_refuses", 5*time.Minute, "NomadRefusesToken LeasesRefused")
+	if shown := must(d.api(0).ListAlerts(t.Context(), &joulev1.ListAlertsRequest{})).String(); !strings.Contains(shown, "recovery.md") {
+		t.Errorf("got %s, want a remedy for a Nomad that has lost its data", shown)
+	}
 
 	d.nomadStatus.Store(http.StatusBadGateway)
 	d.do(&ledger.ProposeRate{NUSDPerJoule: 50_000_000}, &ledger.ProposeRate{NUSDPerJoule: 500_000_000},
