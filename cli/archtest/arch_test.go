@@ -224,7 +224,7 @@ var table = map[string]rule{
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/image": {ours: []string{"internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
-		ours:   []string{"driver/cgroup", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
+		ours:   []string{"driver/cgroup", "driver/internal/tasklogs", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
 	"driver/spool":    {ours: []string{"driver/statefile", "settlement/wire"}, theirs: []string{"golang.org/x/sys"}},
 	"driver/session":  {ours: append([]string{"settlement/frames", "settlement/secrets", "driver/statefile", "keepalive", "driver/hostapi", "driver/machine", "driver/standby", "settlement/wire", "settlement/client", "settlement/reload", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
@@ -235,13 +235,14 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/lanaddr", "driver/batchinit", "driver/internal/transfer", "internal/presigned", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "golang.org/x/time/rate"}},
 	"driver/internal/rangecache": {},
+	"driver/internal/tasklogs":   {ours: []string{"driver/machine", "driver/nofollow"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/internal/transfer":   {ours: []string{apis[0], "driver/internal/rangecache", "driver/batchinit", "driver/dirstream", "driver/machine", "driver/statefile", "internal/bucket", "internal/presigned", "internal/volume/remote"}, theirs: []string{"google.golang.org/protobuf"}},
 	"driver/internal/nomadlink":  {ours: []string{"driver/machine", "driver/session"}},
-	"driver/internal/nomadguard": {ours: []string{"driver/diskuse", "driver/machine", "driver/nofollow", "driver/unmount", "internal/templatecost"},
+	"driver/internal/nomadguard": {ours: []string{"driver/diskuse", "driver/machine", "driver/nofollow", "driver/oci", "driver/unmount", "internal/templatecost"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/hcl", "github.com/prometheus/procfs", "go.etcd.io/bbolt", "golang.org/x/sys/unix"}},
 	"driver/hostcall":          {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation":   {ours: []string{"settlement/textfile"}},
@@ -257,7 +258,7 @@ var table = map[string]rule{
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"internal/dockerkeys", "keepalive", "settlement/secrets", "driver/batchinit", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"internal/dockerkeys", "keepalive", "settlement/secrets", "driver/batchinit", "driver/internal/tasklogs", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {

@@ -48,7 +48,7 @@ func (t *task) removeGivenUp() {
 		"lease", t.lease(), "alloc_dir", t.record().Request.AllocDir)
 	ctx, cancel := context.WithTimeout(t.d.ctx, forgetWait)
 	defer cancel()
-	if err := t.d.destroy(ctx, t.id, true); err != nil && t.d.ctx.Err() == nil {
+	if err := t.d.destroy(ctx, t.nomadID(), true); err != nil && t.d.ctx.Err() == nil {
 		t.log.Error("task that Nomad has given up can't be removed, will try again", "error", err)
 	}
 }

@@ -295,11 +295,17 @@ func (d *daemon) outlast(id string) bool {
 
 func notFound(id string) error { return apiError(hostapi.ErrNotFound, "no task %q on this host", id) }
 
+// task finds a task by its first id, or by the one that Nomad has given it since.
 func (d *daemon) task(id string) (*task, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if t := d.tasks[id]; t != nil {
 		return t, nil
+	}
+	for _, t := range d.tasks {
+		if t.nomadID() == id {
+			return t, nil
+		}
 	}
 	return nil, notFound(id)
 }

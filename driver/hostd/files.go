@@ -78,6 +78,7 @@ type record struct {
 	Turn        *turn                `json:"turn,omitempty"`        // a freeze or thaw that may be under way; see intend
 	Turned      *meter.Meter         `json:"turned,omitempty"`      // the meter at the last freeze or thaw
 	SeqBase     uint64               `json:"seq_base,omitempty"`    // see loadMeter
+	NomadID     string               `json:"nomad_id,omitempty"`    // see rename
 
 	// Of a run: it has got a stop signal, and its command had ended by then.
 	Signalled  bool `json:"signalled,omitempty"`
@@ -94,7 +95,7 @@ type record struct {
 	Memo     standby.Memo       `json:"memo,omitzero"`      // the last that it was shown
 	LogFrom  container.LogMarks `json:"log_from,omitempty"` // where its own log begins
 
-	Collected  bool  `json:"collected,omitempty"`   // Nomad knows of a start that was held back
+	Collected  bool  `json:"collected,omitempty"`   // only release 0.7 sets it; see collectedFile
 	Stopping   bool  `json:"stopping,omitempty"`    // Nomad has asked for its stop
 	DrainUntil int64 `json:"drain_until,omitempty"` // ns of CLOCK_BOOTTIME; 0: it doesn't drain
 }

@@ -43,6 +43,7 @@ func (t *task) finish(p container.Proc) {
 	if !end.Exit.OOMKilled {
 		t.checkOOMKills(p)
 	}
+	t.checkDroppedOutput(1)
 	if end.Exit.Code != 0 || end.Exit.Signal != 0 || end.Exit.Error != "" {
 		t.d.gpus.trials.doubt(t.devices)
 	}
@@ -303,10 +304,14 @@ func (d *daemon) destroy(ctx context.Context, id string, force bool) error {
 	if err != nil {
 		return err
 	}
+	if id != t.nomadID() { // a plugin gives up a start that a later client has got
+		return notFound(id)
+	}
+	if !t.hasExited() && !force {
+		return apiError(hostapi.ErrRunning, "task %q is running", id)
+	}
+	t.markCollected() // no later start may get what is being removed
 	if !t.hasExited() {
-		if !force {
-			return apiError(hostapi.ErrRunning, "task %q is running", id)
-		}
 		d.wg.Go(func() { t.stop(unix.SIGKILL, 0) })
 	}
 	select {

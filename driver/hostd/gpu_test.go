@@ -162,6 +162,7 @@ func TestU6_OneTaskPerGPU(t *testing.T) {
 	refused(gpuRequest(8, "GPU-a"), "GPU-a")
 
 	// A newer invocation of the same task takes the place of the older one.
+	r.collect(request(1).ID)
 	again := gpuRequest(1, "GPU-a")
 	again.ID, again.Invocation = "alloc1/web/inv2", "inv2"
 	_, p := r.run(again)

@@ -100,6 +100,7 @@ type recoveredShim struct {
 // resume recovers a task of an earlier hostd and continues it from its stage.
 func (d *daemon) resume(rec *record) error {
 	t := d.newTask(*rec)
+	t.loadNomadsView()
 	s, left, err := t.detectStage()
 	if err != nil {
 		return err

@@ -1,11 +1,13 @@
 package hostd
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/internal/tasklogs"
 	"github.com/joulecloud/joule/driver/machine"
 )
 
@@ -54,7 +56,7 @@ func (t *task) notify(text string) {
 	}
 }
 
-// watchNotices checks running tasks for blocked connections, OOM kills, and faulty or idle GPUs,
+// watchNotices checks running tasks for blocked connections, OOM kills, dropped output, and faulty or idle GPUs,
 // until hostd ends.
 func (d *daemon) watchNotices() {
 	for machine.Sleep(d.ctx, noticesEvery) {
@@ -62,6 +64,7 @@ func (d *daemon) watchNotices() {
 			if st := t.status(); st.Pid != 0 && st.Exit == nil {
 				t.checkBlockedNetwork(st.Pid)
 				t.checkOOMKills(t.process())
+				t.checkDroppedOutput(droppedGrowth)
 				t.checkGPUFault()
 				t.checkIdleGPU(st.Pending)
 			}
@@ -89,4 +92,16 @@ func (t *task) checkOOMKills(p container.Proc) {
 		return
 	}
 	t.notify("The kernel has killed a process of the task for want of memory: memory, or memory_max, in the task's resources gives it more")
+}
+
+// droppedGrowth is by what factor a running task's dropped output grows between two notices. Nomad keeps only ten events.
+const droppedGrowth = 10
+
+// checkDroppedOutput tells the customer how much output is lost, if that has grown by more than a factor since the last notice.
+func (t *task) checkDroppedOutput(factor uint64) {
+	dropped, told := tasklogs.Dropped(t.dir), t.dropsTold.Load()
+	if dropped <= told*factor || !t.dropsTold.CompareAndSwap(told, dropped) {
+		return
+	}
+	t.notify(fmt.Sprintf("Dropped %d bytes of output so far, because Nomad's log collector isn't reading. A restart of the task starts a new collector", dropped))
 }

@@ -254,14 +254,7 @@ func (r *realRig) task(n int, script string) *hostapi.StartRequest {
 	}
 	for path, dst := range map[string]*string{"stdout.fifo": &req.StdoutPath, "stderr.fifo": &req.StderrPath} {
 		*dst = filepath.Join(base, path)
-		if err := unix.Mkfifo(*dst, 0o600); err != nil {
-			r.t.Fatal(err)
-		}
-		f, err := os.OpenFile(*dst, os.O_RDONLY|unix.O_NONBLOCK, 0)
-		if err != nil {
-			r.t.Fatal(err)
-		}
-		r.t.Cleanup(func() { f.Close() })
+		testkit.CollectFIFO(r.t, *dst)
 	}
 	r.t.Cleanup(func() {
 		if r.child == nil {

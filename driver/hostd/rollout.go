@@ -6,7 +6,6 @@ import (
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/standby"
-	"github.com/joulecloud/joule/driver/statefile"
 )
 
 // Nomad takes a started task for a healthy one. So in deployments and drains the plugin reports
@@ -41,19 +40,6 @@ func (t *task) pending() bool {
 	return r != nil && r.AwaitReady && (t.exit == nil || r.MinHealthy < exitDetectionTime)
 }
 
-// markCollected records that Nomad waits for the task's exit, and so knows of its start.
-func (t *task) markCollected() {
-	if !t.rollout().AwaitReady || t.record().Collected {
-		return
-	}
-	if err := t.saveBy(func(r *record) { r.Collected = true }, statefile.Put); err != nil {
-		t.log.Error("that Nomad knows the task can't be stored", "error", err)
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.rec.Collected = true
-	}
-}
-
 // beginTrial lets a new version of a service run unfrozen while Nomad judges its health: a
 // frozen task can't show that it crashes. It says whether there is a trial.
 func (t *task) beginTrial(m *member) bool {
@@ -71,7 +57,7 @@ func (t *task) beginTrial(m *member) bool {
 func (t *task) reconcileStart(m *member, began int64) time.Duration {
 	st, r, now := t.d.terms.state(t.lease()), t.rollout(), machine.Boot()
 	m.unwanted.Store(st.Unwanted)
-	uncollected := r.AwaitReady && !t.record().Collected
+	uncollected := r.AwaitReady && !t.collected.Load()
 	if uncollected && now > max(began, t.asked.Load())+int64(t.d.around.uncollectedFor) {
 		t.stopSoon("stopped: Nomad's client went away before it had heard of the task's start")
 	}

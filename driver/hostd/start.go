@@ -36,17 +36,9 @@ func (d *daemon) startTask(ctx context.Context, req *hostapi.StartRequest) (*hos
 	if err := validateStart(req); err != nil {
 		return nil, apiError(hostapi.ErrInvalid, "%v", err)
 	}
-	t, err := d.task(req.ID)
+	t, err := d.findOrAdmit(ctx, req)
 	if err != nil {
-		if err := d.check(req); err != nil {
-			return nil, err
-		}
-		if ctx.Err() != nil { // whoever gave it up meanwhile found nothing to destroy
-			return nil, apiError(hostapi.ErrUnavailable, "the caller gave up while the request of task %q was checked", req.ID)
-		}
-		if t, err = d.admit(req); err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
 	select {
 	case <-t.ready:
@@ -57,6 +49,23 @@ func (d *daemon) startTask(ctx context.Context, req *hostapi.StartRequest) (*hos
 		return nil, t.start
 	}
 	return t.restoredStatus(ctx)
+}
+
+// findOrAdmit returns the request's task. It begins one only if no earlier request has.
+func (d *daemon) findOrAdmit(ctx context.Context, req *hostapi.StartRequest) (*task, error) {
+	if t, err := d.task(req.ID); err == nil {
+		return t, nil
+	}
+	if t, err := d.reclaim(ctx, req); t != nil || err != nil {
+		return t, err
+	}
+	if err := d.check(req); err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil { // whoever gave it up meanwhile found nothing to destroy
+		return nil, apiError(hostapi.ErrUnavailable, "the caller gave up while the request of task %q was checked", req.ID)
+	}
+	return d.admit(req)
 }
 
 // check refuses what can't be run before anything is written or asked. It looks
@@ -324,7 +333,7 @@ func (t *task) end(o outcome) {
 }
 
 // replace kills older invocations of the same task: Nomad runs one at a time,
-// so it has given up those, or never learned of them.
+// so it has given those up. One that it never learned of is reclaimed instead.
 func (d *daemon) replace(ctx context.Context, t *task) {
 	req := t.record().Request
 	for _, old := range d.list() {

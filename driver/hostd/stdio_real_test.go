@@ -1,7 +1,6 @@
 package hostd
 
 import (
-	"io"
 	"os"
 	"strings"
 	"testing"
@@ -10,18 +9,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// logOf is what a task's log FIFO holds.
+// logOf is what the collector of a task's log FIFO has read.
 func logOf(t *testing.T, fifo string) string {
 	t.Helper()
-	f, err := os.OpenFile(fifo, os.O_RDONLY|unix.O_NONBLOCK, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	b, _ := io.ReadAll(f) // it ends with EAGAIN while the test has a writer's end
-	return string(b)
+	fd := testkit.Must(unix.Open(fifo+".log", unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0))
+	defer func() { _ = unix.Close(fd) }()
+	log := make([]byte, 64<<10)
+	n, _ := unix.Read(fd, log) // EAGAIN if it is empty
+	return string(log[:max(n, 0)])
 }
 
 // Programs such as nginx and php-fpm open /dev/stdout by name, whoever they run as.

@@ -158,13 +158,14 @@ func (d *daemon) stopTask(ctx context.Context, id string, req *hostapi.StopReque
 	if err != nil {
 		return nil, err
 	}
+	t.markCollected()
 	t.nomadStops.Store(true)
 	sig, err := container.ParseSignal(req.Signal)
 	if err != nil {
 		t.log.Warn("the job's kill_signal is none, the image's or SIGTERM takes its place", "error", err)
 	}
 	if req.Signal == "" || err != nil {
-		sig = container.StopSignal(d.taskDir(id))
+		sig = container.StopSignal(t.dir)
 	}
 	timeout := time.Duration(min(max(req.TimeoutMs, 0), stopMax.Milliseconds())) * time.Millisecond
 	if m := t.member.Load(); m == nil || m.preparingStop.CompareAndSwap(false, true) { // else the first request goes on

@@ -141,6 +141,7 @@ func TestNewInvocationReplacesTheOld(t *testing.T) {
 	p.mu.Lock()
 	p.onSignal = func(unix.Signal) {} // deaf
 	p.mu.Unlock()
+	r.collect(old.ID)
 	anew := request(1)
 	anew.Invocation, anew.ID = "inv2", "alloc1/web/inv2"
 	r.run(anew)

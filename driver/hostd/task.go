@@ -89,12 +89,15 @@ type task struct {
 	gpuTold    atomic.Bool                       // see checkGPUFault
 	signalled  atomic.Bool                       // a stop, ours or Nomad's, has come as far as its signal
 	vacating   atomic.Bool                       // see vacate
+	collected  atomic.Bool                       // see markCollected
+	laterID    atomic.Pointer[string]            // see rename
 	nomadStops atomic.Bool                       // see awaitDrain
 	// ending is set by the first stop that we decided on ourselves: the command
 	// that asked for it and a start that finds it on disk may come at once.
 	ending     atomic.Bool
 	recordWait recordWait
 	notices    notices
+	dropsTold  atomic.Uint64 // see checkDroppedOutput
 }
 
 func (d *daemon) newTask(rec record) *task {
@@ -185,7 +188,7 @@ func (t *task) restoredStatus(ctx context.Context) (*hostapi.TaskStatus, error) 
 func (t *task) status() *hostapi.TaskStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	st := &hostapi.TaskStatus{ID: t.id, State: hostapi.StateStarting, ContainerID: t.rec.ContainerID, Notes: slices.Clone(t.notes), Download: t.download, Notices: t.notices.all(), GPU: t.gpuStatus()}
+	st := &hostapi.TaskStatus{ID: t.nomadID(), State: hostapi.StateStarting, ContainerID: t.rec.ContainerID, Notes: slices.Clone(t.notes), Download: t.download, Notices: t.notices.all(), GPU: t.gpuStatus()}
 	if t.rec.Grant != nil {
 		st.LeaseID = uint64(t.rec.Grant.Lease)
 	}

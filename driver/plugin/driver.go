@@ -141,12 +141,14 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 	}
 	req.Mounts = append(req.Mounts, files...)
 	var st *hostapi.TaskStatus
+	releaseLogs := holdLogs(req)
 	told := d.tell(cfg, req)
 	err = d.ask(startTaskTimeout+pullWait(req), func(ctx context.Context, c *hostapi.Client) (err error) {
 		st, err = c.Start(ctx, req)
 		return err
 	})
 	told(st)
+	releaseLogs()
 	switch {
 	case isCode(err, hostapi.ErrUnavailable):
 		d.abandon(cfg.Id)
@@ -218,7 +220,7 @@ func (d *Driver) abandon(id string) {
 }
 
 // RecoverTask succeeds when hostd still knows the very task of the handle,
-// running or exited. Nomad also calls it for allocations that ended long ago.
+// running or exited, and while hostd doesn't answer. Nomad also calls it for allocations that ended long ago.
 func (d *Driver) RecoverTask(h *nomadpb.TaskHandle) error {
 	if h == nil || h.Config == nil {
 		return errors.New("recover task: no handle")
@@ -241,6 +243,9 @@ func (d *Driver) RecoverTask(h *nomadpb.TaskHandle) error {
 	switch {
 	case errors.Is(err, nomadplugin.ErrTaskNotFound):
 		return fmt.Errorf("recover task %q: hostd does not know it", h.Config.Id)
+	case errors.As(err, new(*unreachableError)):
+		// Nomad would kill the task and run it again. WaitTask learns its state once hostd is back.
+		d.log.Warn("task is taken as recovered while hostd doesn't answer", "task_id", h.Config.Id, "error", err)
 	case err != nil:
 		return fmt.Errorf("recover task %q: %w", h.Config.Id, err)
 	case st.LeaseID != state.LeaseID:

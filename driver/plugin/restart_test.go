@@ -1,136 +1,58 @@
 package plugin
 
 import (
-	"encoding/json"
+	"context"
+	"errors"
 	"net/http"
-	"strings"
-	"sync/atomic"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/joulecloud/joule/driver/hostapi"
+	"golang.org/x/sys/unix"
+
 	"github.com/joulecloud/joule/driver/nomadplugin"
+	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// hostd dies while tasks are started, waited for, stopped and destroyed.
-func TestCallsGoOnThroughARestartOfHostd(t *testing.T) {
+// Nomad would destroy a task that it can't recover, and run its command again.
+func TestN1_ATaskIsNotLostWhileHostdIsAway(t *testing.T) {
 	r := newRig(t)
-	cfg := r.startTrapped(t, "'' TERM", "sleep 60 & wait; wait")
-	ch, err := r.WaitTask(t.Context(), cfg.Id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "wait", func() bool { return len(r.fake.callsOf("GET tasks/wait")) == 1 })
-
+	_, handle := r.start(t, "/bin/sleep", "60")
 	r.crash()
-	time.Sleep(300 * time.Millisecond)
-	r.revive(t)
-	eventually(t, "wait again", func() bool { return len(r.fake.callsOf("GET tasks/wait")) >= 2 })
-
-	// Stop: the connection breaks after 200 of 4,000 ms; what is left counts.
-	began := time.Now()
-	stopped := make(chan error, 1)
-	go func() { stopped <- r.StopTask(cfg.Id, 4*time.Second, "SIGTERM") }()
-	eventually(t, "stop", func() bool { return len(r.fake.callsOf("POST tasks/stop")) == 1 })
-	time.Sleep(200 * time.Millisecond)
-	r.crash()
-	r.revive(t)
-	if err := within(t, 30*time.Second, stopped, "stop"); err != nil {
-		t.Errorf("stop: %v", err)
-	}
-	if took := time.Since(began); took < 3950*time.Millisecond {
-		t.Errorf("stop took %v, want the whole 4 s", took)
-	}
-	var second hostapi.StopRequest
-	calls := r.fake.callsOf("POST tasks/stop")
-	_ = json.Unmarshal([]byte(strings.TrimPrefix(calls[len(calls)-1], "POST tasks/stop ")), &second)
-	if second.Signal != "SIGTERM" || second.TimeoutMs > 3810 {
-		t.Errorf("got %+v, want the rest of the timeout", second)
-	}
-	if x := within(t, 5*time.Second, ch, "exit"); x.Signal != 9 {
-		t.Errorf("got %+v, want signal 9", x)
-	}
-
-	// Destroy: done, but the answer is lost.
-	var broken atomic.Bool
-	r.fake.set(func() {
-		r.fake.fault = func(when, op string, w http.ResponseWriter) bool {
-			return when == "after" && op == "DELETE tasks" && broken.CompareAndSwap(false, true) && abort(w)
-		}
-	})
-	if err := r.DestroyTask(cfg.Id, false); err != nil {
-		t.Errorf("destroy: %v", err)
-	}
-
-	// Start: done, but the answer is lost: one task, one lease.
-	var lost atomic.Bool
-	r.fake.set(func() {
-		r.fake.fault = func(when, op string, w http.ResponseWriter) bool {
-			return when == "after" && op == "POST tasks" && lost.CompareAndSwap(false, true) && abort(w)
-		}
-	})
-	r.start(t, "/bin/sleep", "60")
-	r.fake.mu.Lock()
-	defer r.fake.mu.Unlock()
-	if len(r.fake.tasks) != 1 || r.fake.nextLease != 14 || !lost.Load() {
-		t.Errorf("got %d tasks and leases up to %d, want 1 and 14", len(r.fake.tasks), r.fake.nextLease)
-	}
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond) // it stands for recoverTimeout
+	defer cancel()
+	fresh := New(ctx, agenttest.Logger())
+	testkit.NoError(t, fresh.SetConfig(r.host.pluginConfig(t, Config{HostdConfig: r.host.config}, true)))
+	testkit.NoError(t, fresh.RecoverTask(handle))
 }
 
-// A hostd that is shutting down or in trouble has not said that a task ended.
-func TestWaitOutlastsAHostdInTrouble(t *testing.T) {
+func TestN2_TheCollectorSeesNoEndDuringAStart(t *testing.T) {
 	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sleep", "0.5")
-	var times atomic.Int32
+	cfg := task(t, TaskConfig{Command: "/bin/true"})
+	allocDir(t, cfg)
+	cfg.StdoutPath = filepath.Join(nomadplugin.DirsOf(cfg).Logs, "unread.fifo")
+	testkit.NoError(t, unix.Mkfifo(cfg.StdoutPath, 0o600))
+	collector := testkit.Must(unix.Open(cfg.StdoutPath, os.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0))
+	defer func() { _ = unix.Close(collector) }()
+	hasWriter := func() bool {
+		_, err := unix.Read(collector, make([]byte, 1))
+		return errors.Is(err, unix.EAGAIN)
+	}
+	held := make(chan bool, 1)
 	r.fake.set(func() {
-		r.fake.fault = func(when, op string, w http.ResponseWriter) bool {
-			if when != "before" || op != "GET tasks/wait" {
-				return false
+		r.fake.fault = func(_, _ string, w http.ResponseWriter) bool {
+			select {
+			case held <- hasWriter():
+			default:
 			}
-			switch times.Add(1) {
-			case 1:
-				return refuse(w, hostapi.ErrUnavailable, "shutting down")
-			case 2:
-				return refuse(w, hostapi.ErrInternal, "disk full")
-			case 3:
-				_, _ = w.Write([]byte(`{"id":"x","state":"runn`)) // cut off
-				return true
-			}
-			return false
+			w.WriteHeader(http.StatusForbidden)
+			_, _ = w.Write([]byte(`{"code": "refused", "message": "no funds"}`))
+			return true
 		}
 	})
-	ch, err := r.WaitTask(t.Context(), cfg.Id)
-	if err != nil {
-		t.Fatal(err)
+	if _, err := r.StartTask(cfg); err == nil || !<-held {
+		t.Errorf("got %v, want a refused start during which the FIFO had a writer", err)
 	}
-	if x := within(t, 10*time.Second, ch, "exit"); !succeeded(x) || times.Load() != 4 {
-		t.Errorf("got %+v after %d calls, want success after 4", x, times.Load())
-	}
-}
-
-// Nomad gives up on a start, and hostd comes back with the task: it must go.
-func TestAbandonedStartIsDestroyedLater(t *testing.T) {
-	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sleep", "60")
-	r.crash()
-	r.d.abandon(cfg.Id)
-	time.Sleep(100 * time.Millisecond)
-	r.revive(t)
-	eventually(t, "task is gone", func() bool { _, err := r.d.InspectTask(cfg.Id); return err == nomadplugin.ErrTaskNotFound })
-}
-
-// Nomad destroys a task while hostd can't, and doesn't ask again.
-func TestDestroyIsMadeUpFor(t *testing.T) {
-	r := newRig(t)
-	cfg, _ := r.start(t, "/bin/sleep", "60")
-	r.fake.set(func() {
-		r.fake.fault = func(when, op string, w http.ResponseWriter) bool {
-			return when == "before" && op == "DELETE tasks" && refuse(w, hostapi.ErrInternal, "the disk is full")
-		}
-	})
-	if err := r.DestroyTask(cfg.Id, true); err == nil {
-		t.Fatal("no error")
-	}
-	r.fake.set(func() { r.fake.fault = nil })
-	eventually(t, "task is gone", func() bool { _, err := r.d.InspectTask(cfg.Id); return err == nomadplugin.ErrTaskNotFound })
 }

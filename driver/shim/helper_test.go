@@ -21,6 +21,7 @@ import (
 	"github.com/joulecloud/joule/driver/machine/machinetest"
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -127,15 +128,7 @@ func (e *env) prepare(t *oci.Task) *task {
 		e.tb.Fatal(err)
 	}
 	for path, f := range map[string]**os.File{x.spec.StdoutPath: &x.stdout, x.spec.StderrPath: &x.stderr} {
-		if err := unix.Mkfifo(path, 0o600); err != nil {
-			e.tb.Fatal(err)
-		}
-		r, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
-		if err != nil {
-			e.tb.Fatal(err)
-		}
-		e.tb.Cleanup(func() { _ = r.Close() })
-		*f = r
+		*f = testkit.CollectFIFO(e.tb, path)
 	}
 	return x
 }

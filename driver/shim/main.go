@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/cgroup"
+	"github.com/joulecloud/joule/driver/internal/tasklogs"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/procevent"
@@ -109,12 +110,13 @@ type shim struct {
 	spec     *Spec
 	runtime  *oci.Runc
 	procs    processGroup
-	group    *cgroup.Group // nil: the task is a plain process
-	files    []*os.File    // stdio: what is kept open while the task runs
-	terminal func()        // ends the copying of its terminal; nil: it has none
-	room     *os.File      // exit.json's, see reserve
-	marked   chan error    // of saying who we are, beside the runtime's work
-	began    atomic.Bool   // the command runs
+	group    *cgroup.Group  // nil: the task is a plain process
+	files    []*os.File     // stdio: what is kept open while the task runs
+	logs     *tasklogs.Logs // nil until stdio is set up
+	terminal func()         // ends the copying of its terminal; nil: it has none
+	room     *os.File       // exit.json's, see reserve
+	marked   chan error     // of saying who we are, beside the runtime's work
+	began    atomic.Bool    // the command runs
 }
 
 // open reads the spec and says who we are.
@@ -148,6 +150,9 @@ func open(dir string, logger *log.Logger) (*shim, error) {
 func (s *shim) close() {
 	if s.terminal != nil {
 		s.terminal()
+	}
+	if s.logs != nil {
+		s.logs.Close()
 	}
 	closeAll(s.files)
 }

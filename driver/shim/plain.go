@@ -85,7 +85,7 @@ func (s *shim) awaitTerm() (*Term, error) {
 	return term, nil
 }
 
-// spawn starts the command in a session of its own, with Nomad's log FIFOs as its output.
+// spawn starts the command in a session of its own, with pipes to Nomad's logs as its output.
 func (s *shim) spawn() (pid int, err error) {
 	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
 	if err != nil {

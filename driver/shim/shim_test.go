@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/procevent/tracetest"
 	"github.com/joulecloud/joule/driver/statefile"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func TestExitCodes(t *testing.T) {
@@ -232,7 +234,7 @@ func TestFIFOs(t *testing.T) {
 			t.Errorf("got %+v, want an error that names the link", exit)
 		}
 	})
-	t.Run("a task outlives its readers and is heard by the next", func(t *testing.T) {
+	t.Run("a task outlives its readers and is heard in its log file", func(t *testing.T) {
 		x := e.prepare(&oci.Task{Args: []string{"/bin/sh", "-c", "echo one; read x </local/go; echo two; exit 4"}})
 		if err := unix.Mkfifo(filepath.Join(x.dir, "local", "go"), 0o666); err != nil {
 			t.Fatal(err)
@@ -242,20 +244,19 @@ func TestFIFOs(t *testing.T) {
 		}
 		p := x.launch()
 		started(t, p)
+		testkit.NoError(t, x.stdout.SetReadDeadline(time.Now().Add(10*time.Second)))
+		testkit.Must(io.ReadFull(x.stdout, make([]byte, len("one\n"))))
+		logFile := filepath.Join(filepath.Dir(x.spec.StdoutPath), "stdout.0")
+		testkit.WriteFile(t, logFile, "")
 		_, _ = x.stdout.Close(), x.stderr.Close()
 		if err := os.WriteFile(filepath.Join(x.dir, "local", "go"), []byte("\n"), 0); err != nil {
 			t.Fatal(err)
 		}
-		r, err := os.OpenFile(x.spec.StdoutPath, os.O_RDONLY|unix.O_NONBLOCK, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer r.Close()
 		if exit := wait(t, p); exit.Code != 4 {
 			t.Errorf("got %+v, want code 4", exit)
 		}
-		if out := read(t, r); out != "one\ntwo\n" && out != "two\n" && out != "" {
-			t.Errorf("got output %q", out)
+		if out := string(testkit.Must(os.ReadFile(logFile))); out != "two\n" {
+			t.Errorf("got %q in the log file", out)
 		}
 	})
 }

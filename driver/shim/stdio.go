@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/joulecloud/joule/driver/internal/tasklogs"
 	"github.com/joulecloud/joule/driver/oci"
 )
 
@@ -16,6 +17,10 @@ const terminalLinger = 500 * time.Millisecond
 // files once the container is created. Files that stay open while the task runs are added
 // to s.files.
 func (s *shim) stdio(opt *oci.CreateOptions, user oci.HostUser) (created []*os.File, err error) {
+	s.logs, err = tasklogs.New(s.dir)
+	if err != nil {
+		return nil, err
+	}
 	logs := io.Discard // of a terminal
 	for _, o := range []struct {
 		path string
@@ -24,15 +29,18 @@ func (s *shim) stdio(opt *oci.CreateOptions, user oci.HostUser) (created []*os.F
 		if o.path == "" {
 			continue
 		}
-		task, keep, err := openFIFO(s.spec.logRoot(o.path), o.path, user)
+		task, err := s.logs.Add(s.spec.logRoot(o.path), o.path)
 		if err != nil {
 			return created, err
 		}
-		created = append(created, task)
-		s.files = append(s.files, keep)
+		s.files = append(s.files, task)
+		// Programs that open /dev/stdout by name, as nginx and php-fpm do, must own it.
+		if err := task.Chown(user.UID, user.GID); err != nil {
+			return created, fmt.Errorf("give the output's pipe to the task's user: %w", err)
+		}
 		*o.file = task
 		if o.file == &opt.Stdout {
-			logs = keep
+			logs = task
 		}
 	}
 	if s.spec.Terminal {
