@@ -4,6 +4,7 @@
 //   - mount.go: the kernel follows no link in the allocations' directory.
 //   - watch.go: the client and its downloads are killed when they pass their limits.
 //   - blame.go: the job that can have caused that fails before the client starts again.
+//   - repair.go: the other jobs go on as if the client hadn't ended.
 package nomadguard
 
 import (
@@ -81,8 +82,8 @@ const restartPause = 2 * time.Second
 // supervise runs the client, and starts it again after each overload.
 func supervise(ctx context.Context, cfg Config, d dirs, signals <-chan os.Signal, log *slog.Logger) error {
 	for {
-		if err := finishExitedRuns(d); err != nil {
-			log.Error("runs that have just ended may start again", "error", err)
+		if err := repairState(d, nomadNetnsDir); err != nil {
+			log.Error("the client's state can't be repaired, so tasks may fail or run again", "error", err)
 		}
 		client, err := start(cfg.Command)
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -37,16 +38,19 @@ var handle = func() *codec.MsgpackHandle {
 // allocation has the fields of Nomad's record that matter here.
 type allocation struct {
 	ID, Namespace, JobID, TaskGroup string
+	DesiredStatus                   string
 	CreateTime                      int64
 	Job                             struct {
 		Type       string
 		TaskGroups []group
 	}
 
-	recordBytes int
-	running     bool      // one of its tasks is
-	live        bool      // one of its tasks hasn't ended
-	ended       time.Time // of its last task
+	recordBytes    int
+	begun          bool      // one of its tasks has been set up
+	running        bool      // one of its tasks is
+	live           bool      // one of its tasks hasn't ended
+	awaitsPoststop bool      // one of its poststop tasks hasn't ended
+	ended          time.Time // of its last task
 }
 
 type group struct {
@@ -58,6 +62,12 @@ type task struct {
 	Name          string
 	Templates     []template
 	RestartPolicy struct{ Attempts int }
+	Lifecycle     *lifecycle // nil: it is a main task
+}
+
+type lifecycle struct {
+	Hook    string
+	Sidecar bool
 }
 
 type template struct{ EmbeddedTmpl, LeftDelim, RightDelim, SourcePath, DestPath string }
@@ -130,15 +140,14 @@ func readAllocation(b *bbolt.Bucket) (allocation, error) {
 	a := record.Alloc
 	a.recordBytes = len(b.Get(allocKey))
 	for _, t := range a.tasks() {
-		var state struct {
-			State      string
-			FinishedAt time.Time
-		}
+		var state taskState
 		if err := get(b.Bucket(taskBucket(t.Name)), taskStateKey, &state); err != nil {
 			return allocation{}, err
 		}
+		a.begun = a.begun || slices.ContainsFunc(state.Events, func(e taskEvent) bool { return e.Type != "Received" })
 		a.running = a.running || state.State == "running"
 		a.live = a.live || state.State != "dead"
+		a.awaitsPoststop = a.awaitsPoststop || t.isPoststop() && state.State != "dead"
 		if state.FinishedAt.After(a.ended) {
 			a.ended = state.FinishedAt
 		}
@@ -154,6 +163,7 @@ func (s *clientState) fail(allocs []allocation, message string) error {
 		events, _ := state["Events"].([]any)
 		state["Events"] = append(events, map[string]any{"Type": "Killing", "Time": now.UnixNano(), "DisplayMessage": message, "FailsTask": true})
 	}
+	endRun := func(local map[string]any) { local["RunComplete"] = true }
 	return s.db.Update(func(tx *bbolt.Tx) error {
 		for _, a := range allocs {
 			if !a.live {
@@ -164,7 +174,7 @@ func (s *clientState) fail(allocs []allocation, message string) error {
 				if err != nil {
 					return err
 				}
-				if err := errors.Join(edit(b, taskStateKey, addEvent), markDead(b, true)); err != nil {
+				if err := errors.Join(edit(b, taskStateKey, addEvent), markDead(b, true), edit(b, localStateKey, endRun)); err != nil {
 					return err
 				}
 			}
@@ -174,9 +184,7 @@ func (s *clientState) fail(allocs []allocation, message string) error {
 }
 
 func markDead(task *bbolt.Bucket, hasFailed bool) error {
-	return errors.Join(
-		edit(task, taskStateKey, func(state map[string]any) {
-			state["State"], state["Failed"], state["FinishedAt"] = "dead", hasFailed, time.Now()
-		}),
-		edit(task, localStateKey, func(local map[string]any) { local["RunComplete"] = true }))
+	return edit(task, taskStateKey, func(state map[string]any) {
+		state["State"], state["Failed"], state["FinishedAt"] = "dead", hasFailed, time.Now()
+	})
 }

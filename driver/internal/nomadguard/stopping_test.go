@@ -1,0 +1,59 @@
+package nomadguard
+
+import (
+	"strings"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/joulecloud/joule/internal/testkit"
+)
+
+func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
+	for _, c := range []struct {
+		desired, poststop, state, events string
+		wantDesired, wantState           string
+	}{
+		{"stop", "pending", "running", "Started,Killing", "run", "running"},
+		{"evict", "pending", "running", "Driver", "run", "running"},
+		{"stop", "pending", "pending", "Started,Killing," + shutdownDelayEvent, "run", "pending"},
+		{"stop", "pending", "running", "Started,Killing,Terminated", "run", "dead"},
+		{"stop", "pending", "pending", "Started,Terminated,Restarting,Killing", "run", "dead"},
+		{"stop", "pending", "pending", "Received", "run", "dead"},
+		{"stop", "running", "dead", "Started,Killing,Terminated", "run", "dead"},
+		{"stop", "dead", "running", "Started,Killing", "stop", "running"},
+		{"run", "pending", "pending", "Received", "run", "pending"},
+	} {
+		d := dirs{state: t.TempDir()}
+		writeState(t, d, []storedJob{{name: "a", state: c.state}})
+		var events []taskEvent
+		for kind := range strings.SplitSeq(c.events, ",") {
+			events = append(events, taskEvent{Type: kind})
+		}
+		withAllocation(t, d, func(b *bbolt.Bucket) error {
+			a := testkit.Must(readAllocation(b))
+			a.DesiredStatus = c.desired
+			a.Job.TaskGroups[0].Tasks = append(a.tasks(), task{Name: "after", Lifecycle: &lifecycle{Hook: poststopHook}})
+			after := testkit.Must(b.CreateBucket(taskBucket("after")))
+			testkit.NoError(t, edit(b, allocKey, func(fields map[string]any) { fields["Alloc"] = a }),
+				edit(after, taskStateKey, func(fields map[string]any) { fields["State"] = c.poststop }))
+			return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) { fields["Events"] = events })
+		})
+
+		testkit.NoError(t, repairState(d, t.TempDir()))
+
+		withAllocation(t, d, func(b *bbolt.Bucket) error {
+			a := testkit.Must(readAllocation(b))
+			var main taskState
+			testkit.NoError(t, get(b.Bucket(taskBucket("a")), taskStateKey, &main))
+			isDelayed := a.tasks()[0].RestartPolicy.Attempts == 1
+			if a.DesiredStatus != c.wantDesired || main.State != c.wantState || main.Failed || isDelayed != (c.desired != c.wantDesired) {
+				t.Errorf("%+v: got %+v, and its main task %+v", c, a, main)
+			}
+			if a.tasks()[1].RestartPolicy.Attempts != 0 {
+				t.Errorf("%+v: the poststop task's policy has changed", c)
+			}
+			return nil
+		})
+	}
+}
