@@ -62,6 +62,9 @@ its_stories TestSilentHostIsReplaced TestPurgedHostReturns TestGPUsAreMeasured T
 	TestBadJobsFailBeforeTheirTasksStart TestArtifactsCannotReachTheHost TestHostMovesToTheLink TestOwnerPauses \
 	TestU9_HungHostIsPaidToItsLastCheckpoint TestDisconnectedClient
 
+suite crashes 150 driver/{hostd,plugin,shim} driver/internal/{nomadguard,tasklogs}
+its_stories TestCrashTable
+
 suite networks 70 driver/{container,internal/cni,netwatch,relay,tasknet} settlement/{gateway,tunnel}
 its_stories TestHostNetwork TestNoNetwork TestBridgeNetwork TestBridgeFence TestGroupsMeet TestPrivateNames TestCLIAndHostdUseTheProxy TestDemoGateway
 
