@@ -29,15 +29,11 @@ func (s *shim) stdio(opt *oci.CreateOptions, user oci.HostUser) (created []*os.F
 		if o.path == "" {
 			continue
 		}
-		task, err := s.logs.Add(s.spec.logRoot(o.path), o.path)
+		task, err := s.logs.Add(s.spec.logRoot(o.path), o.path, user.UID, user.GID)
 		if err != nil {
 			return created, err
 		}
 		s.files = append(s.files, task)
-		// Programs that open /dev/stdout by name, as nginx and php-fpm do, must own it.
-		if err := task.Chown(user.UID, user.GID); err != nil {
-			return created, fmt.Errorf("give the output's pipe to the task's user: %w", err)
-		}
 		*o.file = task
 		if o.file == &opt.Stdout {
 			logs = task

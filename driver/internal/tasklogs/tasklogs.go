@@ -60,7 +60,10 @@ func Dropped(dir string) uint64 {
 }
 
 // Add starts copying to a FIFO below root. It returns the task's end of the stream, which the caller closes.
-func (l *Logs) Add(root, path string) (*os.File, error) {
+//
+// The task's user gets that end, since programs such as nginx open /dev/stdout by name. It gets the FIFO too,
+// because other tasks' mounts would show root's file as their own root's.
+func (l *Logs) Add(root, path string, uid, gid int) (*os.File, error) {
 	fifo, err := OpenFIFO(root, path)
 	if err != nil {
 		return nil, err
@@ -71,10 +74,14 @@ func (l *Logs) Add(root, path string) (*os.File, error) {
 		return nil, errors.Join(fmt.Errorf("make a pipe for the task's output: %w", err), fifo.Close())
 	}
 	_ = unix.SetNonblock(ends[0], true) // it can't fail on a new pipe
-	s := newStream(os.NewFile(uintptr(ends[0]), "output"), &collector{fifo: fifo, file: logFile{root: root, fifo: path}, patience: l.patience, drop: l.drop})
+	output, task := os.NewFile(uintptr(ends[0]), "output"), os.NewFile(uintptr(ends[1]), "output")
+	if err := errors.Join(task.Chown(uid, gid), fifo.Chown(uid, gid)); err != nil {
+		return nil, errors.Join(fmt.Errorf("give the log to the task's user: %w", err), output.Close(), task.Close(), fifo.Close())
+	}
+	s := newStream(output, &collector{fifo: fifo, file: logFile{root: root, fifo: path}, patience: l.patience, drop: l.drop})
 	l.streams = append(l.streams, s)
 	go s.copy()
-	return os.NewFile(uintptr(ends[1]), "output"), nil
+	return task, nil
 }
 
 // Close delivers what the task has written so far, and ends the streams.

@@ -36,7 +36,7 @@ func newRig(t *testing.T, patience time.Duration) *rig {
 	testkit.NoError(t, unix.Mkfifo(r.fifo, 0o600))
 	r.logs = testkit.Must(New(dir))
 	r.logs.patience = patience
-	r.task = testkit.Must(r.logs.Add(dir, r.fifo))
+	r.task = testkit.Must(r.logs.Add(dir, r.fifo, -1, -1))
 	t.Cleanup(func() { _ = r.task.Close() })
 	return r
 }
@@ -183,7 +183,7 @@ func BenchmarkThroughput(b *testing.B) {
 			defer logs.Close()
 			output := task
 			if way == "copied" {
-				output = testkit.Must(logs.Add(dir, path))
+				output = testkit.Must(logs.Add(dir, path, -1, -1))
 				defer func() { _ = output.Close() }()
 			}
 			chunk := lines(4 << 10)
