@@ -205,7 +205,11 @@ func (o *Orphans) setDeadline(ctx context.Context, id ledger.LeaseID, left time.
 
 func (o *Orphans) close(ctx context.Context, lease *ledger.Lease) error {
 	o.Log.WarnContext(ctx, "a task has outlived its allocation: its lease is closed", "lease", lease.ID, "allocation", lease.Alloc)
-	return o.submit(ctx, fmt.Sprintf("enforce/close/%d", lease.ID), &ledger.CloseLease{Lease: lease.ID, Reason: ledger.CloseOperator})
+	reason := ledger.CloseFinished // Nomad has stopped it, usually for its customer
+	if lease.Slot != 0 {
+		reason = ledger.CloseOperator // witnesses would take a finished holder for gone, and not wait for its slot lease to expire
+	}
+	return o.submit(ctx, fmt.Sprintf("enforce/orphan/%d", lease.ID), &ledger.CloseLease{Lease: lease.ID, Reason: reason})
 }
 
 func (o *Orphans) submit(ctx context.Context, key string, cmd ledger.Command) error {

@@ -148,3 +148,23 @@ func TestU11_AnUnreachableHostsLeaseGetsADeadline(t *testing.T) {
 		})
 	}
 }
+
+func TestAStopThroughNomadIsNotAnOperators(t *testing.T) {
+	for name, tc := range map[string]struct {
+		world orphanWorld
+		want  ledger.CloseReason
+	}{
+		"stopped":        {orphanWorld{}, ledger.CloseFinished},
+		"purged":         {orphanWorld{forgotten: true}, ledger.CloseFinished},
+		"holding a slot": {orphanWorld{slots: 1}, ledger.CloseOperator},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				tc.world.runForADay(t)
+				if lease, _ := tc.world.ledger.Lease(1); lease.Reason != tc.want {
+					t.Errorf("the lease was closed with reason %d, want %d", lease.Reason, tc.want)
+				}
+			})
+		})
+	}
+}
