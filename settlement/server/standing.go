@@ -113,8 +113,10 @@ const followedWithin = time.Second
 // stopReason is what the host is told about a lease that must end or has ended.
 func stopReason(l *ledger.Ledger, id ledger.LeaseID, r ledger.CloseReason) joulev1.StopReason {
 	switch {
-	case r != ledger.CloseFunds:
+	case r == ledger.CloseOperator:
 		return joulev1.StopReason_STOP_REASON_OPERATOR
+	case r != ledger.CloseFunds:
+		return joulev1.StopReason_STOP_REASON_UNSPECIFIED // hostd stops the task all the same
 	case l.OutOfBudget(id):
 		return joulev1.StopReason_STOP_REASON_BUDGET
 	}

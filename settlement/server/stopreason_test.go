@@ -1,0 +1,17 @@
+package server
+
+import (
+	"testing"
+
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/ledger"
+)
+
+func TestHostsHearOfAnOperatorOnlyIfOneHasActed(t *testing.T) {
+	for _, reason := range []ledger.CloseReason{ledger.CloseFinished, ledger.CloseNotRun, ledger.CloseHostLost, ledger.CloseOperator} {
+		got := stopReason(ledger.New(), 1, reason)
+		if (got == joulev1.StopReason_STOP_REASON_OPERATOR) != (reason == ledger.CloseOperator) {
+			t.Errorf("close reason %d: got %v", reason, got)
+		}
+	}
+}
