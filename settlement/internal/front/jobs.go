@@ -184,7 +184,10 @@ func deregister(r *request) error {
 			return err
 		}
 	}
-	return r.guardStop(r.id)
+	if err := r.guardStop(r.id); err != nil {
+		return err
+	}
+	return r.finishBeforePurge()
 }
 
 // admitStored is admit for a job that Nomad has already. It may have come with a Nomad token.
