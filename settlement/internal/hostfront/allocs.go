@@ -15,11 +15,13 @@ import (
 // cachedAllocsMax bounds a link's cache, which starts again when it is full.
 const cachedAllocsMax = 4096
 
-// allocation holds the fields that checks need. None of them ever changes.
+// allocation holds the fields that checks need. Nomad never changes them.
 type allocation struct {
 	node, namespace, job string
 	previous             string // the allocation that it replaces
-	isRun                bool   // of `joule run`
+	isBatch              bool
+	isRun                bool // of `joule run`
+	evaluated            bool // see evaluateOnce
 }
 
 var errNoAlloc = denied("no such allocation")
@@ -50,6 +52,7 @@ func (l *Link) ownAlloc(id string) (allocation, error) {
 func (l *Link) adopt(alloc object) (allocation, error) {
 	id := text(alloc["ID"])
 	a := allocation{node: text(alloc["NodeID"]), namespace: text(alloc["Namespace"]), job: text(alloc["JobID"]), previous: text(alloc["PreviousAllocation"])}
+	a.isBatch = text(child(alloc["Job"])["Type"]) == api.JobTypeBatch
 	a.isRun = text(child(child(alloc["Job"])["Meta"])[nomad.RunMeta]) != ""
 	err := l.ownNode(a.node)
 	if isForeign(err) {
@@ -63,6 +66,7 @@ func (l *Link) adopt(alloc object) (allocation, error) {
 	if len(l.allocs) >= cachedAllocsMax {
 		clear(l.allocs)
 	}
+	a.evaluated = l.allocs[id].evaluated
 	l.allocs[id] = a
 	return a, nil
 }
@@ -92,7 +96,7 @@ func (l *Link) checkAllocUpdates(request object) error {
 		if err := checkElements(update["TaskStates"], "Events"); err != nil {
 			return err
 		}
-		if err := l.failUnfinishedRun(update); err != nil {
+		if err := l.failUnfinishedWork(update); err != nil {
 			return err
 		}
 		delete(update, "Job")
@@ -101,45 +105,6 @@ func (l *Link) checkAllocUpdates(request object) error {
 		delete(request, schedulersField)
 	}
 	return nil
-}
-
-// failUnfinishedRun marks a run's task as failed if it was lost or cut off (rule R4). Its client reports it as complete,
-// and Nomad would then place no replacement, or stop one that had to wait for room.
-func (l *Link) failUnfinishedRun(update object) error {
-	id := text(update["ID"])
-	known, err := l.ownAlloc(id)
-	if err != nil && !errors.Is(err, errNoAlloc) {
-		return err
-	}
-	var dead []object
-	for _, state := range child(update["TaskStates"]) {
-		if text(child(state)["State"]) == "dead" {
-			dead = append(dead, child(state))
-		}
-	}
-	if !known.isRun || len(dead) == 0 {
-		return nil
-	}
-	reply, err := l.lookUp("Alloc.GetAlloc", object{"AllocID": id})
-	if err != nil {
-		return err
-	}
-	stored := &api.AllocationListStub{DesiredDescription: text(child(reply["Alloc"])["DesiredDescription"])}
-	for _, state := range dead {
-		if nomad.WasLost(stored) || nomad.WasDrained(stored) && !endedByItself(state) {
-			state["Failed"] = true
-		}
-	}
-	return nil
-}
-
-func endedByItself(deadTask object) bool {
-	state := &api.TaskState{State: "dead"}
-	events, _ := elements(deadTask["Events"]) // checkAllocUpdates has checked them
-	for _, e := range events {
-		state.Events = append(state.Events, &api.TaskEvent{Type: text(e["Type"]), Message: text(e["Message"])})
-	}
-	return nomad.EndedByItself(state)
 }
 
 func (l *Link) checkIdentities(request object) error {
@@ -225,22 +190,30 @@ func (l *Link) replaces(alloc object) (bool, error) {
 // rewriteAlloc removes what the host has no need to see, and routes artifacts through hostd.
 func (l *Link) rewriteAlloc(alloc object) {
 	delete(alloc, "Metrics") // it names the other nodes that the scheduler has considered
-	job := child(alloc["Job"])
-	groups, _ := list(job["TaskGroups"]) // Nomad has validated the job
-	for _, group := range groups {
-		if text(group["Name"]) != text(alloc["TaskGroup"]) {
-			continue
-		}
-		job["TaskGroups"] = []any{group} // the other groups may be meant for other suppliers
-		tasks, _ := group["Tasks"].([]any)
-		for _, task := range tasks {
-			refuseLeavingPaths(child(task))
-			artifacts, _ := child(task)["Artifacts"].([]any)
-			for _, artifact := range artifacts {
-				l.rewriteArtifact(child(artifact))
-			}
+	group := groupOf(alloc)
+	if group == nil {
+		return
+	}
+	child(alloc["Job"])["TaskGroups"] = []any{group} // the other groups may be meant for other suppliers
+	tasks, _ := group["Tasks"].([]any)
+	for _, task := range tasks {
+		refuseLeavingPaths(child(task))
+		artifacts, _ := child(task)["Artifacts"].([]any)
+		for _, artifact := range artifacts {
+			l.rewriteArtifact(child(artifact))
 		}
 	}
+}
+
+// groupOf returns an allocation's group in its job, or nil.
+func groupOf(alloc object) object {
+	groups, _ := list(child(alloc["Job"])["TaskGroups"]) // Nomad has validated the job
+	for _, group := range groups {
+		if text(group["Name"]) == text(alloc["TaskGroup"]) {
+			return group
+		}
+	}
+	return nil
 }
 
 // rewriteArtifact turns https://example.com/a.tgz into http://HOSTD/https/example.com/a.tgz. Nomad's client
