@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/nomadlink"
+	"github.com/joulecloud/joule/driver/oci"
 	"github.com/joulecloud/joule/driver/standby"
 	"github.com/joulecloud/joule/driver/statefile"
 )
@@ -159,4 +163,79 @@ func (w *readiness) unreadyMessage(d time.Duration, cause error) string {
 	default:
 		return fmt.Sprintf("pool.ready_log: nothing has matched %q for %v: %v", k.ReadyLog, d, cause)
 	}
+}
+
+// dialForCheck implements nomadlink.TaskDialer, for the HTTP checks of a job's services.
+func (d *daemon) dialForCheck(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error) {
+	var networks []hostapi.StartRequest // of the running tasks that have one
+	for _, t := range d.list() {
+		req := t.record().Request
+		if req.AllocID != alloc || t.status().State != hostapi.StateRunning {
+			continue
+		}
+		if t.isFrozen() {
+			return nil, fmt.Errorf("a frozen standby %w", nomadlink.ErrNotAsked) // its pool's readiness counts instead
+		}
+		if oci.NewRunc(t.process().Spec().Runtime, "").OwnKernel() {
+			return nil, connectOnly(ctx, published)
+		}
+		if req.NetworkPath != "" || req.NetworkHost {
+			networks = append(networks, req)
+		}
+	}
+	if len(networks) == 0 {
+		return nil, errors.New("no task with a network runs")
+	}
+	return dialPort(ctx, &networks[0], published)
+}
+
+// connectOnly does what Nomad's own TCP check does. gVisor has a network stack of its own, which hostd can't enter.
+func connectOnly(ctx context.Context, published netip.AddrPort) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", published.String())
+	if err != nil {
+		return err
+	}
+	_ = conn.Close() // nothing was sent
+	return fmt.Errorf("a task of gVisor %w", nomadlink.ErrNotAsked)
+}
+
+// dialPort connects to a published port from within a task's network. In a group's network it uses the group's
+// address, since a server that listens only on the loopback is of no use to its users.
+func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.AddrPort) (conn net.Conn, _ error) {
+	var dialer net.Dialer
+	if req.NetworkPath == "" { // the task shares the host's network
+		return dialer.DialContext(ctx, "tcp", published.String())
+	}
+	i := slices.IndexFunc(req.Ports, func(port hostapi.Port) bool { return port.Host == int(published.Port()) })
+	if i < 0 {
+		return nil, fmt.Errorf("the group doesn't publish port %d", published.Port())
+	}
+	port := published.Port()
+	if to := req.Ports[i].To; to > 0 {
+		port = uint16(to)
+	}
+	err := oci.InNetwork(req.NetworkPath, func() error {
+		address, err := ownAddress()
+		if err != nil {
+			return err
+		}
+		conn, err = dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(address, port).String())
+		return err
+	})
+	return conn, err
+}
+
+// ownAddress returns the IPv4 address of this thread's network.
+func ownAddress() (netip.Addr, error) {
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	for _, address := range addresses {
+		prefix, _ := netip.ParsePrefix(address.String()) // an invalid one isn't IPv4
+		if prefix.Addr().Is4() && !prefix.Addr().IsLoopback() {
+			return prefix.Addr(), nil
+		}
+	}
+	return netip.Addr{}, errors.New(`the group has no address: write mode = "bridge" in its network block`)
 }

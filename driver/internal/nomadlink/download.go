@@ -21,13 +21,8 @@ func (p *Port) serveDownload(ctx context.Context, conn net.Conn, in *bufio.Reade
 	if err != nil {
 		return
 	}
-	_ = conn.SetReadDeadline(time.Time{}) // a closed connection fails at its next use
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := whileOpen(ctx, conn)
 	defer cancel()
-	go func() {
-		defer cancel() // the client has given up
-		_, _ = io.Copy(io.Discard, conn)
-	}()
 
 	// Chunks, or else a length, let the client tell a broken download from a complete one.
 	answer := &http.Response{ProtoMajor: 1, ProtoMinor: 1, Close: true, StatusCode: http.StatusBadGateway}
@@ -45,6 +40,17 @@ func (p *Port) serveDownload(ctx context.Context, conn net.Conn, in *bufio.Reade
 		}
 	}
 	_ = answer.Write(conn) // the client reports a broken download
+}
+
+// whileOpen returns a context that ends when the client gives up its request, which has been read.
+func whileOpen(ctx context.Context, conn net.Conn) (context.Context, context.CancelFunc) {
+	_ = conn.SetReadDeadline(time.Time{}) // a closed connection fails at its next use
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		_, _ = io.Copy(io.Discard, conn)
+	}()
+	return ctx, cancel
 }
 
 func (p *Port) fetch(ctx context.Context, from *http.Request) (*http.Response, error) {

@@ -1,6 +1,7 @@
 // Package nomadlink is the loopback port at which a host's Nomad client reaches hostd. The client takes it for
 // its only server, and hostd carries each connection to a settlement server. The servers also point the
-// client's artifact downloads at this port, where they are confined to public addresses.
+// client's artifact downloads at this port, where they are confined to public addresses, and its HTTP checks,
+// which are confined to their task's network.
 package nomadlink
 
 import (
@@ -50,6 +51,7 @@ type Port struct {
 	Address   string // an IPv4 loopback address and port
 	Servers   Servers
 	Downloads http.RoundTripper // fetches artifacts
+	Tasks     TaskDialer        // for checks
 	Log       *slog.Logger
 
 	mu    sync.Mutex
@@ -130,6 +132,8 @@ func (p *Port) serve(ctx context.Context, conn net.Conn) {
 		p.setFault(errors.New("the Nomad client uses TLS for RPC: remove its tls block"))
 	case http.MethodGet[0]:
 		p.serveDownload(ctx, conn, in)
+	case http.MethodPost[0]: // no download can pose as a check
+		p.serveCheck(ctx, conn, in)
 	}
 }
 
