@@ -61,6 +61,8 @@ type conversion struct {
 	group    *api.TaskGroup
 	policy   Policy
 	warnings []string
+
+	httpChecks int // so far
 }
 
 func (c *conversion) warn(field, format string, args ...any) {
@@ -153,35 +155,4 @@ func (c *conversion) dropForeignConstraints(prefix string, constraints *[]*api.C
 	}
 	*constraints = slices.DeleteFunc(*constraints, func(k *api.Constraint) bool { return drop("constraint", value(k).LTarget) })
 	*affinities = slices.DeleteFunc(*affinities, func(a *api.Affinity) bool { return drop("affinity", value(a).LTarget) })
-}
-
-func (c *conversion) convertServices(prefix string, services []*api.Service) {
-	ports := portLabels(c.group.Networks)
-	for _, service := range services {
-		if service == nil {
-			continue
-		}
-		field := prefix + within("service", service.Name)
-		if service.Provider == "consul" { // Nomad's client library fills that in by default
-			service.Provider = nomadProvider
-			c.warn(field+"provider", "Joule has no Consul, so the service is registered in Nomad")
-		}
-		if service.AddressMode == "driver" {
-			service.AddressMode, service.PortLabel = "host", labelOfPort(c.group.Networks, service.PortLabel)
-			c.warn(field+"address_mode", `"driver" became "host", since a container has no address of its own`)
-		}
-		service.Checks = slices.DeleteFunc(service.Checks, func(check api.ServiceCheck) bool {
-			if checkServiceCheck(service, check, ports) == nil && !needsConsul(check) {
-				return false
-			}
-			c.warn(field+"check", "the %.16q check was removed, since hosts run only plain TCP checks of the group's ports", check.Type)
-			return true
-		})
-	}
-}
-
-// needsConsul reports whether a check has a setting that Nomad's own checks refuse.
-func needsConsul(check api.ServiceCheck) bool {
-	return check.AddressMode == "driver" || check.Expose || check.OnUpdate == api.OnUpdateIgnoreWarn || value(check.CheckRestart).IgnoreWarnings ||
-		check.SuccessBeforePassing != 0 || check.FailuresBeforeCritical != 0 || check.FailuresBeforeWarning != 0
 }

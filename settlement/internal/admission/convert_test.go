@@ -28,6 +28,7 @@ func tasksWith(driver, config, more string) string {
 func TestDockerJobsAreConverted(t *testing.T) {
 	const bridge = `"Networks":[{"Mode":"bridge"}],`
 	const httpPort = `"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http","To":80}]}],`
+	const marked = `{"Type":"tcp","Header":{"Joule-Check":["http"]}}`
 	docker, joule := tasksWith("docker", "", ""), tasksWith("joule", "", "")
 	for name, c := range map[string]struct{ given, want, warnings string }{
 		"no network":   {docker, bridge + joule, "driver network.mode"},
@@ -43,8 +44,29 @@ func TestDockerJobsAreConverted(t *testing.T) {
 		"a service in Consul": {
 			httpPort + `"Services":[{"Name":"s","Provider":"consul","PortLabel":"80","AddressMode":"driver",
 				"Checks":[{"Type":"http"},{"Type":"tcp"},{"Type":"script"},{"Type":"tcp","SuccessBeforePassing":2},{"Type":"tcp","PortLabel":"22"}]}],` + docker,
-			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","AddressMode":"host","Checks":[{"Type":"tcp"}]}],` + joule,
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","AddressMode":"host",
+				"Checks":[{"Type":"tcp","Header":{"Joule-Check":["http"]}},{"Type":"tcp"},{"Type":"tcp"}]}],` + joule,
 			"driver provider address_mode check check check check",
+		},
+		"checks for Consul": {
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","OnUpdate":"ignore_warnings","CheckRestart":{"Limit":3,"IgnoreWarnings":true},"Checks":[
+				{"Type":"HTTP","Path":"/up","PortLabel":"80","AddressMode":"driver","TaskName":"app","Header":{"Host":["a"]},"TLSServerName":"a"},
+				{"Type":"grpc","PortLabel":"http"}]}],` + docker,
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","OnUpdate":"require_healthy","CheckRestart":{"Limit":3},"Checks":[
+				{"Type":"tcp","Path":"/up","PortLabel":"http","Header":{"Host":["a"],"Joule-Check":["http"]}},
+				{"Type":"tcp","PortLabel":"http"}]}],` + joule,
+			"driver on_update check_restart.ignore_warnings check check check",
+		},
+		"checks of other addresses": {
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","Address":"192.0.2.1","Checks":[{"Type":"http"}]},
+				{"Name":"t","Provider":"nomad","Checks":[{"Type":"http","PortLabel":"4646"},{"Type":"${NOMAD_META_type}","PortLabel":"http"}]}],` + docker,
+			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","Address":"192.0.2.1","Checks":[]},{"Name":"t","Provider":"nomad","Checks":[]}],` + joule,
+			"driver check check check",
+		},
+		"too many checks": {
+			httpPort + `"Services":[{"PortLabel":"http","Checks":[` + strings.Repeat(marked+",", httpChecksMax) + marked + `]}],` + docker,
+			httpPort + `"Services":[{"PortLabel":"http","Checks":[` + strings.Repeat(marked+",", httpChecksMax-1) + marked + `]}],` + joule,
+			"driver check",
 		},
 		"constraints": {
 			bridge + `"Constraints":[{"LTarget":"${attr.driver.docker.version}"},{"LTarget":"${attr.kernel.name}"},{"LTarget":"${attr.consul.version}"}],

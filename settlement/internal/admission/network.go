@@ -36,6 +36,7 @@ func portLabels(networks []*api.NetworkResource) []string {
 
 // checkServices allows a Nomad service only the checks that connect to one of its group's ports. The
 // supplier's Nomad client runs them on the host's network, and would follow an HTTP redirect anywhere.
+// So Convert stores an HTTP check in another form: see confinement.CheckHeader.
 func checkServices(services []*api.Service, ports []string) error {
 	for _, service := range services {
 		if service == nil {
@@ -64,7 +65,7 @@ func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports []str
 	}
 	switch {
 	case check.Type != "tcp":
-		return refuse("check.type", `must be "tcp" (got %.64q): the driver's own readiness check speaks HTTP`, check.Type)
+		return refuse("check.type", `must be "tcp", or "http" in a file that is submitted through Joule (got %.64q)`, check.Type)
 	case service.Address != "":
 		return refuse("address", "can't be combined with a check (got %.64q)", service.Address)
 	case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports

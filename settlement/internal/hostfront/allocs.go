@@ -141,7 +141,9 @@ func (l *Link) getAllocs(request object) (object, error) {
 		if _, err := l.adopt(alloc); err != nil {
 			return nil, err
 		}
-		l.rewriteAlloc(alloc)
+		if err := l.rewriteAlloc(alloc); err != nil {
+			return nil, err
+		}
 	}
 	return reply, nil
 }
@@ -157,8 +159,7 @@ func (l *Link) getAlloc(request object) (object, error) {
 	}
 	_, err = l.adopt(alloc)
 	if err == nil {
-		l.rewriteAlloc(alloc)
-		return reply, nil
+		return reply, l.rewriteAlloc(alloc)
 	}
 	if !isForeign(err) {
 		return nil, err
@@ -187,12 +188,12 @@ func (l *Link) replaces(alloc object) (bool, error) {
 	return false, nil
 }
 
-// rewriteAlloc removes what the host has no need to see, and routes artifacts through hostd.
-func (l *Link) rewriteAlloc(alloc object) {
+// rewriteAlloc removes what the host has no need to see, and routes artifacts and HTTP checks through hostd.
+func (l *Link) rewriteAlloc(alloc object) error {
 	delete(alloc, "Metrics") // it names the other nodes that the scheduler has considered
 	group := groupOf(alloc)
 	if group == nil {
-		return
+		return nil
 	}
 	child(alloc["Job"])["TaskGroups"] = []any{group} // the other groups may be meant for other suppliers
 	tasks, _ := group["Tasks"].([]any)
@@ -203,6 +204,7 @@ func (l *Link) rewriteAlloc(alloc object) {
 			l.rewriteArtifact(child(artifact))
 		}
 	}
+	return l.rewriteChecks(alloc)
 }
 
 // groupOf returns an allocation's group in its job, or nil.

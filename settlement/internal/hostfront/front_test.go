@@ -29,6 +29,7 @@ func TestFront(t *testing.T) {
 	t.Run("a purged node", func(t *testing.T) { testPurgedNode(t, c, neighbour) })
 	t.Run("retiring", func(t *testing.T) { testRetiring(t, c, own) })
 	t.Run("unfinished runs", func(t *testing.T) { testUnfinishedRuns(t, c) })
+	t.Run("HTTP checks", func(t *testing.T) { testHTTPChecks(t, c) })
 	t.Run("ended drains", func(t *testing.T) { testEndedDrains(t, c) })
 }
 

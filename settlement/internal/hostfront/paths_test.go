@@ -16,7 +16,9 @@ func TestHostsGetNoTaskThatLeavesItsDirectory(t *testing.T) {
 	} {
 		task["Driver"] = driverName
 		group := object{"Name": "g", "Tasks": []any{task}}
-		(&Link{}).rewriteAlloc(object{"TaskGroup": "g", "Job": object{"TaskGroups": []any{group}}})
+		if err := (&Link{}).rewriteAlloc(object{"TaskGroup": "g", "Job": object{"TaskGroups": []any{group}}}); err != nil {
+			t.Fatal(err)
+		}
 		if got := text(task["Driver"]); !strings.Contains(got, want) {
 			t.Errorf("got the driver %q, want %q in it", got, want)
 		}

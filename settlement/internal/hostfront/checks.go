@@ -1,0 +1,66 @@
+package hostfront
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+
+	"github.com/joulecloud/joule/internal/confinement"
+	"github.com/joulecloud/joule/settlement/internal/admission"
+)
+
+// checksSince is the first release whose hostd runs HTTP checks. On older hosts they stay TCP checks.
+const checksSince = "0.8.0"
+
+// httpCheck is a check that admission has marked, with the label of its port.
+type httpCheck struct {
+	check object
+	port  string
+}
+
+// rewriteChecks points an allocation's HTTP checks at hostd: see confinement.CheckHeader.
+func (l *Link) rewriteChecks(alloc object) error {
+	checks := httpChecks(groupOf(alloc))
+	if len(checks) == 0 {
+		return nil
+	}
+	node, err := l.lookUpNode(text(alloc["NodeID"]))
+	if err != nil || !admission.HasVersion(text(child(node["Attributes"])[driverAttribute+".version"]), checksSince) {
+		return err
+	}
+	published := map[string]string{} // by label
+	ports, _ := list(child(child(alloc["AllocatedResources"])["Shared"])["Ports"])
+	for _, port := range ports {
+		published[text(port["Label"])] = net.JoinHostPort(text(port["HostIP"]), fmt.Sprint(port["Value"]))
+	}
+	for _, c := range checks {
+		scheme := "http"
+		if text(c.check["Protocol"]) == "https" {
+			scheme = "https"
+		}
+		// The client fills variables in later. In the query, no text of the job's can change the path before it.
+		path := strings.ReplaceAll(text(c.check["Path"]), " ", "%20")
+		c.check["Path"] = fmt.Sprintf("http://%s%s%s/%s/%s?%s", l.hostd, confinement.CheckPrefix, text(alloc["ID"]), scheme, published[c.port], path)
+		child(c.check["Header"])[confinement.CheckHeader] = []any{cmp.Or(text(c.check["Method"]), http.MethodGet)}
+		c.check["Type"], c.check["Method"] = "http", http.MethodPost
+	}
+	return nil
+}
+
+func httpChecks(group object) (found []httpCheck) {
+	tasks, _ := list(group["Tasks"]) // Nomad has validated the job
+	for _, owner := range append(tasks, group) {
+		services, _ := list(owner["Services"])
+		for _, service := range services {
+			checks, _ := list(service["Checks"])
+			for _, check := range checks {
+				if child(check["Header"])[confinement.CheckHeader] != nil {
+					found = append(found, httpCheck{check, cmp.Or(text(check["PortLabel"]), text(service["PortLabel"]))})
+				}
+			}
+		}
+	}
+	return found
+}
