@@ -91,13 +91,21 @@ func requireThrottlingHosts(job *api.Job, group *api.TaskGroup) {
 
 // require keeps a group on the nodes where an attribute is "true".
 func require(group *api.TaskGroup, attribute string) {
-	if !requires(group, attribute) {
-		group.Constrain(api.NewConstraint(attribute, "=", "true"))
-	}
+	constrain(group, api.NewConstraint(attribute, "=", "true"))
 }
 
 func requires(group *api.TaskGroup, attribute string) bool {
-	wanted := api.NewConstraint(attribute, "=", "true")
+	return hasConstraint(group, api.NewConstraint(attribute, "=", "true"))
+}
+
+// constrain adds a constraint to a group once.
+func constrain(group *api.TaskGroup, wanted *api.Constraint) {
+	if !hasConstraint(group, wanted) {
+		group.Constrain(wanted)
+	}
+}
+
+func hasConstraint(group *api.TaskGroup, wanted *api.Constraint) bool {
 	return slices.ContainsFunc(group.Constraints, func(c *api.Constraint) bool { return value(c) == *wanted })
 }
 

@@ -3,6 +3,7 @@ package admission
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,7 @@ func TestRefusalsNameTheField(t *testing.T) {
 	type group = *api.TaskGroup
 	type task = *api.Task
 	tcp := []api.ServiceCheck{{Type: "tcp"}}
+	converted := []string{"static", "provider", "check.type", "check.port", "address"} // so only a stored job is refused
 	for _, c := range []struct {
 		field    string // "": admitted
 		hostOnly bool   // admitted where the operator allows host resources
@@ -110,12 +112,16 @@ func TestRefusalsNameTheField(t *testing.T) {
 		{"lifecycle", false, helper("prestart", api.Resources{MemoryMB: new(8192)})},
 		{"lifecycle", false, helper("poststop", api.Resources{Devices: []*api.RequestedDevice{{Name: "nvidia/gpu"}}})},
 	} {
-		_, err := Admit(plainJob(c.edit), DefaultPolicy())
+		admit := Admit
+		if slices.ContainsFunc(converted, func(field string) bool { return strings.HasSuffix(c.field, field) }) {
+			admit = func(j job, p Policy) ([]string, error) { return nil, Check(j, p) }
+		}
+		_, err := admit(plainJob(c.edit), DefaultPolicy())
 		refusal, refused := err.(*Refusal)
 		if refused != (c.field != "") || refused && !strings.HasSuffix(refusal.Field, c.field) {
 			t.Errorf("want a refusal of %q, got %v", c.field, err)
 		}
-		_, err = Admit(plainJob(c.edit), Policy{MaxPriority: 50, AllowHostResources: true})
+		_, err = admit(plainJob(c.edit), Policy{MaxPriority: 50, AllowHostResources: true})
 		if want := c.field == "" || c.hostOnly; want != (err == nil) {
 			t.Errorf("%s, with host resources allowed: got %v", c.field, err)
 		}

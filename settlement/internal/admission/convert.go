@@ -14,12 +14,15 @@ import (
 	"github.com/joulecloud/joule/internal/dockerkeys"
 )
 
-// Convert rewrites each group that has a docker or podman task for Joule's driver, and returns a warning for
-// each change. It leaves nulls for Check to refuse. Its error is a *Refusal.
+// Convert rewrites what a job has written for Docker, Podman or Consul, whichever of those drivers or ours it names,
+// and returns a warning for each change. It leaves nulls for Check to refuse. Its error is a *Refusal.
 func Convert(job *api.Job, p Policy) ([]string, error) {
+	if job == nil {
+		return nil, nil
+	}
 	var warnings []string
-	for _, group := range value(job).TaskGroups {
-		if group == nil || !slices.ContainsFunc(group.Tasks, isForeign) {
+	for _, group := range job.TaskGroups {
+		if group == nil {
 			continue
 		}
 		prefix := within("group", value(group.Name))
@@ -30,9 +33,6 @@ func Convert(job *api.Job, p Policy) ([]string, error) {
 		for _, warning := range c.warnings {
 			warnings = append(warnings, prefix+warning)
 		}
-	}
-	if len(warnings) == 0 {
-		return nil, nil
 	}
 	var c conversion
 	c.dropForeignConstraints("", &job.Constraints, &job.Affinities)
@@ -70,14 +70,15 @@ func (c *conversion) warn(field, format string, args ...any) {
 }
 
 func (c *conversion) convertGroup() error {
-	tasks := slices.DeleteFunc(slices.Clone(c.group.Tasks), func(task *api.Task) bool { return !isForeign(task) })
+	tasks := slices.DeleteFunc(slices.Clone(c.group.Tasks), func(task *api.Task) bool { return !isForeign(task) && value(task).Driver != Driver })
 	for _, task := range tasks {
 		prefix := within("task", task.Name)
-		if err := checkDockerConfig(task.Config, c.policy); err != nil {
+		if err := c.checkDockerConfig(prefix, task); err != nil {
 			return prefixed(prefix, err)
 		}
-		c.warn(prefix+"driver", "%q became %q, which accepts the same configuration", task.Driver, Driver)
-		task.Driver = Driver
+		if isForeign(task) {
+			c.warn(prefix+"driver", "%q became %q, which accepts the same configuration", task.Driver, Driver)
+		}
 		c.dropForeignConstraints(prefix, &task.Constraints, &task.Affinities)
 	}
 	c.dropForeignConstraints("", &c.group.Constraints, &c.group.Affinities)
@@ -87,12 +88,13 @@ func (c *conversion) convertGroup() error {
 	c.convertServices("", c.group.Services)
 	for _, task := range tasks {
 		c.convertServices(within("task", task.Name), task.Services)
+		task.Driver = Driver
 	}
 	return nil
 }
 
 // checkDockerConfig refuses the keys with which the task would fail on every host.
-func checkDockerConfig(config map[string]any, p Policy) error {
+func (c *conversion) checkDockerConfig(prefix string, task *api.Task) error {
 	var keys struct {
 		dockerkeys.OtherKeys `codec:",squash"`
 
@@ -100,25 +102,30 @@ func checkDockerConfig(config map[string]any, p Policy) error {
 		Mount   []struct{ Type, Source string }
 		Mounts  []struct{ Type, Source string }
 	}
-	if err := decodeConfig(config, &keys); err != nil {
+	if err := decodeConfig(task.Config, &keys); err != nil {
 		return err
 	}
 	if err := dockerkeys.Check(&keys.OtherKeys); err != nil {
 		return refuse("config", "%.2000v", err)
 	}
-	if p.AllowHostResources {
-		return nil
-	}
-	const advice = "a host's paths aren't for rent here (got %.200q): use a path such as local/data, or a named volume"
+	var field, hostPath string
 	for _, volume := range keys.Volumes {
 		if source, _, _ := strings.Cut(volume, ":"); isHostPath(source) {
-			return refuse("config.volumes", advice, source)
+			field, hostPath = "config.volumes", source
 		}
 	}
 	for _, mount := range slices.Concat(keys.Mount, keys.Mounts) {
 		if mount.Type == "bind" && isHostPath(mount.Source) {
-			return refuse("config.mount", advice, mount.Source)
+			field, hostPath = "config.mount", mount.Source
 		}
+	}
+	const advice = "use a path such as local/data, or a named volume"
+	switch {
+	case hostPath == "" || c.policy.AllowHostResources:
+	case isForeign(task):
+		return refuse(field, "a host's paths aren't for rent here (got %.200q): %s", hostPath, advice)
+	default: // a job for Joule may be meant for a supplier's allow_paths
+		c.warn(prefix+field, "the task fails on every host whose supplier hasn't allowed the path %.200q: %s", hostPath, advice)
 	}
 	return nil
 }

@@ -63,6 +63,11 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","Address":"192.0.2.1","Checks":[]},{"Name":"t","Provider":"nomad","Checks":[]}],` + joule,
 			"driver check check check",
 		},
+		"a port that only a check uses": {
+			`"Networks":[{"DynamicPorts":[{"Label":"http"}]}],"Services":[{"PortLabel":"http","Checks":[{"Type":"http"}]}],` + docker,
+			`"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http"}]}],"Services":[{"PortLabel":"http","Checks":[` + marked + `]}],` + joule,
+			"driver network.mode check",
+		},
 		"too many checks": {
 			httpPort + `"Services":[{"PortLabel":"http","Checks":[` + strings.Repeat(marked+",", httpChecksMax) + marked + `]}],` + docker,
 			httpPort + `"Services":[{"PortLabel":"http","Checks":[` + strings.Repeat(marked+",", httpChecksMax-1) + marked + `]}],` + joule,
@@ -106,6 +111,17 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			}
 			if _, err := Admit(job, DefaultPolicy()); err != nil {
 				t.Errorf("the converted job is refused: %v", err)
+			}
+			renamed := jobWithGroup(t, strings.NewReplacer(`"docker"`, `"joule"`, `"podman"`, `"joule"`).Replace(c.given))
+			if _, err := Convert(renamed, DefaultPolicy()); err != nil {
+				t.Fatalf("with our driver's name: %v", err)
+			}
+			want = jobWithGroup(t, c.want)
+			if group := want.TaskGroups[0]; len(group.Networks) > 0 && group.Networks[0].Mode == "bridge" {
+				group.Constrain(api.NewConstraint("${attr.plugins.cni.version.bridge}", "is_set", ""))
+			}
+			if diff := cmp.Diff(want, renamed); diff != "" && name != "no network" {
+				t.Errorf("with our driver's name (-want +got):\n%s", diff)
 			}
 		})
 	}
@@ -154,5 +170,27 @@ func TestHostResourcesStayWhereTheyAreAllowed(t *testing.T) {
 	}
 	if ports := job.TaskGroups[0].Networks[0].ReservedPorts; len(ports) != 1 {
 		t.Errorf("got the static ports %v, want port 80", ports)
+	}
+}
+
+func TestJouleJobsKeepTheirMeaning(t *testing.T) {
+	const mapped = `"Networks":[{"DynamicPorts":[{"Label":"http","To":80}]}],`
+	const twoTasks = `"Tasks":[{"Name":"a","Driver":"joule","Config":{"ports":["http"]}},{"Name":"b","Driver":"joule","Config":{"ports":["http"]}}]`
+	for name, c := range map[string]struct {
+		group  string
+		policy Policy
+	}{
+		"only a loopback":           {tasksWith("joule", "", ""), DefaultPolicy()},
+		"a port on a shared host":   {`"Networks":[{"DynamicPorts":[{"Label":"http"}]}],` + tasksWith("joule", "", ""), DefaultPolicy()},
+		"a host that is for rent":   {mapped + tasksWith("joule", "", ""), Policy{AllowHostResources: true}},
+		"a supplier's allowed path": {tasksWith("joule", `"volumes":["/srv/media:/media"]`, ""), DefaultPolicy()},
+		"two tasks name one port": {`"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http","To":80}]}],
+			"Constraints":[{"LTarget":"` + bridgePlugin + `","Operand":"is_set"}],` + twoTasks, DefaultPolicy()},
+	} {
+		job := jobWithGroup(t, c.group)
+		_, err := Convert(job, c.policy)
+		if diff := cmp.Diff(jobWithGroup(t, c.group), job); diff != "" || err != nil {
+			t.Errorf("%s: got %v, and (-want +got):\n%s", name, err, diff)
+		}
 	}
 }

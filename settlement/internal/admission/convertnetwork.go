@@ -6,11 +6,12 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/hashicorp/nomad/api"
 )
 
-// networkKeys are the keys of a docker or podman task that concern its network.
+// networkKeys are the keys of a task that concern its network.
 type networkKeys struct {
 	Mode    string         `codec:"network_mode"`
 	Ports   []string       `codec:"ports"`
@@ -24,9 +25,15 @@ var knownMode = regexp.MustCompile(`^(|none|bridge|default|private|slirp4netns|p
 const bridgePlugin = "${attr.plugins.cni.version.bridge}"
 
 // convertNetwork gives a group a bridge network. Docker gives one to each container, but without it Joule's tasks have only a loopback.
+// A job that names Joule's driver may rely on that, so its group gets a bridge only to publish ports.
 func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	if slices.Contains(c.group.Networks, nil) {
 		return refuse("network", "must not be null")
+	}
+	foreign := slices.ContainsFunc(tasks, isForeign)
+	hadNetwork := hasOwnNetwork(c.group)
+	if !foreign && !hadNetwork && (c.policy.AllowHostResources || !publishesPorts(c.group)) {
+		return nil
 	}
 	if count := countPorts(c.group); count > portsMax {
 		return refuse("network", "may have at most %d ports (got %d)", portsMax, count)
@@ -41,7 +48,9 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 			return refuse(within("task", task.Name)+"config.network_mode",
 				"hosts have no named networks (got %.64q): put the tasks that speak to each other into one group, and leave it out", keys[i].Mode)
 		}
-		wantsBridge = wantsBridge || keys[i].Mode != "none" && !mayBeHost(keys[i].Mode)
+		if isForeign(task) == foreign { // beside docker tasks, ours ask for no network
+			wantsBridge = wantsBridge || keys[i].Mode != "none" && !mayBeHost(keys[i].Mode)
+		}
 	}
 	if !wantsBridge {
 		return nil
@@ -55,7 +64,7 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 		c.warn("network.mode", `became "bridge": the group's tasks share one network, and reach each other at 127.0.0.1`)
 	}
 	if network.Mode == "bridge" {
-		c.group.Constrain(api.NewConstraint(bridgePlugin, api.ConstraintAttributeIsSet, ""))
+		constrain(c.group, api.NewConstraint(bridgePlugin, api.ConstraintAttributeIsSet, ""))
 	}
 	listeners := map[int]string{} // tasks' names by port
 	for i, task := range tasks {
@@ -70,6 +79,9 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 		if err := c.applyPortMap(task, keys[i].PortMap, network); err != nil {
 			return prefixed(prefix, err)
 		}
+		if hadNetwork && !isForeign(task) {
+			continue // it was written for a shared network, and may name a neighbour's port
+		}
 		for _, label := range slices.Concat(keys[i].Ports, moved) {
 			port := value(findPort(network, label))
 			number := cmp.Or(port.To, port.Value)
@@ -81,6 +93,34 @@ func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	}
 	c.makePortsDynamic(network)
 	return nil
+}
+
+// hasOwnNetwork reports whether Nomad makes a network namespace for a group.
+func hasOwnNetwork(group *api.TaskGroup) bool {
+	return len(group.Networks) > 0 && group.Networks[0].Mode != "" && group.Networks[0].Mode != "host"
+}
+
+// publishesPorts reports whether a group declares a port in one of the ways that ask Docker to publish it, or has an HTTP check of one.
+func publishesPorts(group *api.TaskGroup) bool {
+	for _, network := range group.Networks {
+		if len(network.ReservedPorts) > 0 || slices.ContainsFunc(network.DynamicPorts, func(port api.Port) bool { return port.To != 0 }) {
+			return true
+		}
+	}
+	services := slices.Clone(group.Services)
+	for _, task := range group.Tasks {
+		networks := slices.DeleteFunc(slices.Clone(value(value(task).Resources).Networks), func(n *api.NetworkResource) bool { return n == nil })
+		ports, _ := value(task).Config["ports"].([]any)
+		if len(ports) > 0 || value(task).Config["port_map"] != nil || len(portLabels(networks)) > 0 {
+			return true
+		}
+		services = append(services, value(task).Services...)
+	}
+	return len(portLabels(group.Networks)) > 0 && slices.ContainsFunc(services, hasHTTPCheck)
+}
+
+func hasHTTPCheck(service *api.Service) bool {
+	return slices.ContainsFunc(value(service).Checks, func(check api.ServiceCheck) bool { return strings.EqualFold(check.Type, "http") })
 }
 
 // portsMax bounds the work of converting a group.

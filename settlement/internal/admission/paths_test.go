@@ -8,7 +8,10 @@ import (
 )
 
 func admitTask(edit func(*api.Task)) (*api.Job, error) {
-	job := plainJob(func(_ *api.Job, _ *api.TaskGroup, t *api.Task) { edit(t) })
+	job := plainJob(func(_ *api.Job, group *api.TaskGroup, t *api.Task) {
+		group.Networks = nil // a bridge has a constraint of its own
+		edit(t)
+	})
 	_, err := Admit(job, DefaultPolicy())
 	return job, err
 }

@@ -14,7 +14,10 @@ import (
 
 func jobWithTemplate(template api.Template) *api.Job {
 	template.DestPath = new("local/settings")
-	return plainJob(func(_ *api.Job, _ *api.TaskGroup, t *api.Task) { t.Templates = []*api.Template{&template} })
+	return plainJob(func(_ *api.Job, group *api.TaskGroup, t *api.Task) {
+		group.Networks = nil // a bridge has a constraint of its own
+		t.Templates = []*api.Template{&template}
+	})
 }
 
 func TestHostsDenyTheSameFunctions(t *testing.T) {
