@@ -3,6 +3,8 @@ package hostd
 import (
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -10,7 +12,9 @@ import (
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/confinement"
 	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/loopback"
 )
 
 func TestAChecksConnectionStaysInItsGroup(t *testing.T) {
@@ -41,6 +45,27 @@ func TestAChecksConnectionStaysInItsGroup(t *testing.T) {
 		}
 		if !strings.HasSuffix(got, want) {
 			t.Errorf("%s: got %q, want %q", published, got, want)
+		}
+	}
+}
+
+func TestChecksOfTasksThatCannotBeAsked(t *testing.T) {
+	r := newPoolRig(t, 0)
+	r.cfg.NomadLink = testkit.Must(loopback.Reserve())
+	r.start()
+	closed, standby := request(1), pooled(2, hostapi.Pool{})
+	closed.AllocID, standby.AllocID = "closed", "standby"
+	r.run(closed)
+	r.run(standby)
+	r.isAt(standby, 0, true)
+	onHost := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a check has reached the host") }))
+	defer onHost.Close()
+	for alloc, want := range map[string]int{"standby": http.StatusOK, "closed": http.StatusServiceUnavailable, "unknown": http.StatusServiceUnavailable} {
+		resp, err := http.Post("http://"+r.cfg.NomadLink+confinement.CheckPrefix+alloc+"/http/"+onHost.Listener.Addr().String()+"?/", "", http.NoBody)
+		testkit.NoError(t, err)
+		_ = resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("%s: got %s, want %d", alloc, resp.Status, want)
 		}
 	}
 }

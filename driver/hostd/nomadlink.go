@@ -27,7 +27,7 @@ func (d *daemon) startNomadLink() {
 	if d.cfg.NomadLink == "" {
 		return
 	}
-	d.nomadLink = &nomadlink.Port{Address: d.cfg.NomadLink, Servers: d.sessions, Downloads: image.PublicTransport(d.cfg.ArtifactHosts), Tasks: d.dialForCheck, Log: d.log}
+	d.nomadLink = &nomadlink.Port{Address: d.cfg.NomadLink, Servers: d.sessions, Downloads: image.PublicTransport(d.cfg.ArtifactHosts), Tasks: checkedTasks{d}, Log: d.log}
 	d.wg.Go(func() { d.nomadLink.Run(d.ctx) })
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -165,14 +166,30 @@ func (w *readiness) unreadyMessage(d time.Duration, cause error) string {
 	}
 }
 
-// dialForCheck implements nomadlink.TaskDialer, for the HTTP checks of a job's services.
-func (d *daemon) dialForCheck(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error) {
-	var networks []hostapi.StartRequest // of the running tasks that have one
-	for _, t := range d.list() {
-		req := t.record().Request
-		if req.AllocID != alloc || t.status().State != hostapi.StateRunning {
-			continue
+// checkedTasks implements nomadlink.Tasks, for the HTTP checks of a job's services.
+type checkedTasks struct{ d *daemon }
+
+func (c checkedTasks) running(alloc string) (tasks []*task) {
+	for _, t := range c.d.list() {
+		if t.record().Request.AllocID == alloc && t.status().State == hostapi.StateRunning {
+			tasks = append(tasks, t)
 		}
+	}
+	return tasks
+}
+
+func (c checkedTasks) Env(alloc string) map[string]string {
+	env := map[string]string{}
+	for _, t := range c.running(alloc) {
+		maps.Copy(env, t.record().Request.Env)
+	}
+	return env
+}
+
+func (c checkedTasks) Dial(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error) {
+	var networks []hostapi.StartRequest // of the tasks that have one
+	for _, t := range c.running(alloc) {
+		req := t.record().Request
 		if t.isFrozen() {
 			return nil, fmt.Errorf("a frozen standby %w", nomadlink.ErrNotAsked) // its pool's readiness counts instead
 		}

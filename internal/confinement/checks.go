@@ -7,6 +7,7 @@ package confinement
 //     CheckHeader then has the job's method.
 //  3. hostd sends the request within the allocation's network, and answers with the verdict alone.
 const (
-	CheckHeader = "Joule-Check"
-	CheckPrefix = "/check/"
+	CheckHeader     = "Joule-Check"
+	CheckHostHeader = "Joule-Check-Host" // the job's Host header, which may still have variables
+	CheckPrefix     = "/check/"
 )

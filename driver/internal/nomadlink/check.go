@@ -11,30 +11,36 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"regexp"
 	"strings"
 
 	"github.com/joulecloud/joule/internal/confinement"
 )
 
 const (
-	checkBodyMax      = 64 << 10
+	checkBytesMax     = 64 << 10 // of a request, and again of its variables' values
 	checkRedirectsMax = 10
 )
 
-// ErrNotAsked is wrapped by a TaskDialer for a task that can't be sent a request, and whose check passes.
+// ErrNotAsked is wrapped by Tasks.Dial for a task that can't be sent a request, and whose check passes.
 var ErrNotAsked = errors.New("passes without a request")
 
-// A TaskDialer connects, within an allocation's network, to the port that the host publishes at an address.
-type TaskDialer func(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error)
+// Tasks are the host's running tasks.
+type Tasks interface {
+	// Dial connects, within an allocation's network, to the port that the host publishes at an address.
+	Dial(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error)
+	// Env returns the variables of an allocation's tasks.
+	Env(alloc string) map[string]string
+}
 
 // serveCheck runs one HTTP check of a job's service: see confinement.CheckHeader. The answer has nothing of the
 // task's but the status in its text, so nothing can send Nomad's client to another address.
 func (p *Port) serveCheck(ctx context.Context, conn net.Conn, in *bufio.Reader) {
-	req, err := http.ReadRequest(in)
+	req, err := http.ReadRequest(bufio.NewReader(io.LimitReader(in, checkBytesMax)))
 	if err != nil {
 		return
 	}
-	body, err := io.ReadAll(io.LimitReader(req.Body, checkBodyMax))
+	body, err := io.ReadAll(req.Body)
 	if err != nil {
 		return
 	}
@@ -60,22 +66,26 @@ func (p *Port) check(ctx context.Context, from *http.Request, body string) error
 	if err != nil {
 		return fmt.Errorf("the check's port: %w", err)
 	}
-	address := scheme + "://" + published.String() + "/" + strings.TrimPrefix(from.URL.RawQuery, "/")
+	fillIn := filler(p.Tasks.Env(alloc))
+	address := scheme + "://" + published.String() + "/" + strings.TrimPrefix(fillIn(from.URL.RawQuery), "/")
 	req, err := http.NewRequestWithContext(ctx, from.Header.Get(confinement.CheckHeader), address, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
-	req.Header = from.Header.Clone() // the job's headers
-	req.Header.Del(confinement.CheckHeader)
-	if from.Host != p.Address {
-		req.Host = from.Host
+	for name, values := range from.Header { // the job's headers
+		for _, value := range values {
+			req.Header.Add(name, fillIn(value))
+		}
 	}
+	req.Host = req.Header.Get(confinement.CheckHostHeader)
+	req.Header.Del(confinement.CheckHostHeader)
+	req.Header.Del(confinement.CheckHeader)
 	client := &http.Client{CheckRedirect: followWithinTask, Transport: &http.Transport{
 		DisableKeepAlives:      true,
 		MaxResponseHeaderBytes: 64 << 10,
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // only the task can be at the other end
 		// Whatever a URL says, every connection goes to the task's port.
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return p.Tasks(ctx, alloc, published) },
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return p.Tasks.Dial(ctx, alloc, published) },
 	}}
 	resp, err := client.Do(req)
 	if failed, ok := errors.AsType[*url.Error](err); ok {
@@ -89,6 +99,23 @@ func (p *Port) check(ctx context.Context, from *http.Request, body string) error
 		return fmt.Errorf("the task answered %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	return nil
+}
+
+var variable = regexp.MustCompile(`\$\{(\w+)\}`)
+
+// filler returns a function that replaces the variables that Nomad has left in a check. Nomad replaces all of them for
+// Consul, but in 1.6 none for its own checks.
+func filler(env map[string]string) func(text string) string {
+	room := checkBytesMax // a job could otherwise multiply a large variable
+	replace := func(reference string) string {
+		value, known := env[strings.Trim(reference, "${}")]
+		if !known || len(value) > room {
+			return reference
+		}
+		room -= len(value)
+		return value
+	}
+	return func(text string) string { return variable.ReplaceAllStringFunc(text, replace) }
 }
 
 // followWithinTask follows a redirect to another path of the same port. Any other redirect passes the check.

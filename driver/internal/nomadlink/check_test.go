@@ -21,6 +21,25 @@ import (
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
+// fakeTasks has a server for each allocation that can be asked.
+type fakeTasks map[string]*httptest.Server
+
+func (f fakeTasks) Dial(_ context.Context, alloc string, _ netip.AddrPort) (net.Conn, error) {
+	if f[alloc] == nil {
+		return nil, fmt.Errorf("it %w", ErrNotAsked)
+	}
+	return net.Dial("tcp", f[alloc].Listener.Addr().String())
+}
+
+func (fakeTasks) Env(string) map[string]string { return map[string]string{"PAGE": "up", "APP": "shop"} }
+
+func TestVariablesCannotInflateACheck(t *testing.T) {
+	fillIn := filler(map[string]string{"A": strings.Repeat("a", 10<<10)})
+	if got := fillIn(strings.Repeat("${A}", 100)) + fillIn("${A}${B}"); len(got) > checkBytesMax || !strings.HasSuffix(got, "${A}${B}") {
+		t.Errorf("got %d bytes", len(got))
+	}
+}
+
 func TestChecksReachOnlyTheirTask(t *testing.T) {
 	var strayed atomic.Bool
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { strayed.Store(true) }))
@@ -42,16 +61,11 @@ func TestChecksReachOnlyTheirTask(t *testing.T) {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
 	})
-	tasks := map[string]*httptest.Server{"plain": httptest.NewServer(serve), "tls": httptest.NewTLSServer(serve)}
+	tasks := fakeTasks{"plain": httptest.NewServer(serve), "tls": httptest.NewTLSServer(serve)}
 	defer tasks["plain"].Close()
 	defer tasks["tls"].Close()
 	port := &Port{Address: testkit.Must(loopback.Reserve()), Downloads: image.PublicTransport(nil), Log: slog.New(slog.DiscardHandler)}
-	port.Tasks = func(_ context.Context, alloc string, _ netip.AddrPort) (net.Conn, error) {
-		if tasks[alloc] == nil {
-			return nil, fmt.Errorf("it %w", ErrNotAsked)
-		}
-		return net.Dial("tcp", tasks[alloc].Listener.Addr().String())
-	}
+	port.Tasks = tasks
 	var running sync.WaitGroup
 	running.Go(func() { port.Run(t.Context()) })
 	t.Cleanup(running.Wait)
@@ -60,7 +74,7 @@ func TestChecksReachOnlyTheirTask(t *testing.T) {
 		req := testkit.Must(http.NewRequestWithContext(t.Context(), method, "http://"+port.Address+confinement.CheckPrefix+fmt.Sprintf(target, published), strings.NewReader("body")))
 		req.Header = http.Header{confinement.CheckHeader: {"PUT"}, "X-Key": {"key"}}
 		if strings.HasSuffix(target, "exact") {
-			req.Host = "shop.example"
+			req.Header.Set(confinement.CheckHostHeader, "${APP}.example")
 		}
 		resp, err := http.DefaultClient.Do(req) // it follows redirects, as Nomad's does
 		if err != nil {
@@ -80,7 +94,7 @@ func TestChecksReachOnlyTheirTask(t *testing.T) {
 	const broken = "503 the task answered 500 Internal Server Error"
 	for target, want := range map[string]string{
 		"plain/http/%s?/up":                             "200 ",
-		"plain/http/%s?up":                              "200 ",
+		"plain/http/%s?${PAGE}":                         "200 ",
 		"tls/https/%s?/up":                              "200 ",
 		"plain/http/%s?/exact":                          "200 ",
 		"frozen/http/%s?/broken":                        "200 ",

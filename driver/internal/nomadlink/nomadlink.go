@@ -51,7 +51,7 @@ type Port struct {
 	Address   string // an IPv4 loopback address and port
 	Servers   Servers
 	Downloads http.RoundTripper // fetches artifacts
-	Tasks     TaskDialer        // for checks
+	Tasks     Tasks             // for checks
 	Log       *slog.Logger
 
 	mu    sync.Mutex

@@ -40,11 +40,19 @@ func (l *Link) rewriteChecks(alloc object) error {
 		if text(c.check["Protocol"]) == "https" {
 			scheme = "https"
 		}
-		// The client fills variables in later. In the query, no text of the job's can change the path before it.
+		// Variables are filled in later. In the query, no text of the job's can change the path before it.
 		path := strings.ReplaceAll(text(c.check["Path"]), " ", "%20")
 		c.check["Path"] = fmt.Sprintf("http://%s%s%s/%s/%s?%s", l.hostd, confinement.CheckPrefix, text(alloc["ID"]), scheme, published[c.port], path)
-		child(c.check["Header"])[confinement.CheckHeader] = []any{cmp.Or(text(c.check["Method"]), http.MethodGet)}
-		c.check["Type"], c.check["Method"] = "http", http.MethodPost
+		header := object{}
+		for name, values := range child(c.check["Header"]) {
+			name = http.CanonicalHeaderKey(name)
+			if name == "Host" {
+				name = confinement.CheckHostHeader
+			}
+			header[name] = values
+		}
+		header[confinement.CheckHeader] = []any{cmp.Or(text(c.check["Method"]), http.MethodGet)}
+		c.check["Type"], c.check["Method"], c.check["Header"] = "http", http.MethodPost, header
 	}
 	return nil
 }

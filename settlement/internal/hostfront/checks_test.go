@@ -14,8 +14,8 @@ import (
 
 func testHTTPChecks(t *testing.T, c *cluster) {
 	for version, want := range map[string]string{
-		"0.8.0+abc": `^http POST \[HEAD\] http://127\.0\.0\.1:647/check/ALLOC/https/127\.0\.0\.1:\d+\?//192\.0\.2\.1/\.\./a%20b$`,
-		"0.6.0":     `^tcp HEAD \[http\] `,
+		"0.8.0+abc": `^http POST map\[Joule-Check:\[HEAD\] Joule-Check-Host:\[a\]\] http://127\.0\.0\.1:647/check/ALLOC/https/127\.0\.0\.1:\d+\?//192\.0\.2\.1/\.\./a%20b$`,
+		"0.6.0":     `^tcp HEAD `,
 	} {
 		name := "checks-" + version[2:3]
 		h := c.addHost(t, name)
@@ -29,7 +29,8 @@ func testHTTPChecks(t *testing.T, c *cluster) {
 
 		task := api.NewTask("main", "docker").SetConfig("image", "web").SetConfig("network_mode", "none")
 		task.Services = []*api.Service{{Name: "web", PortLabel: "http", Checks: []api.ServiceCheck{
-			{Name: "up", Type: "http", Protocol: "https", Method: "HEAD", Path: "//192.0.2.1/../a b", Interval: time.Second, Timeout: time.Second},
+			{Name: "up", Type: "http", Protocol: "https", Method: "HEAD", Header: map[string][]string{"host": {"a"}},
+				Path: "//192.0.2.1/../a b", Interval: time.Second, Timeout: time.Second},
 			{Name: "open", Type: "tcp", Path: "/", Interval: time.Second, Timeout: time.Second},
 		}}}
 		group := api.NewTaskGroup("web", 1).AddTask(task)
@@ -42,7 +43,7 @@ func testHTTPChecks(t *testing.T, c *cluster) {
 		id := h.awaitAlloc(t)
 		service := testkit.Must(list(testkit.Must(list(groupOf(h.getAlloc(t, id))["Tasks"]))[0]["Services"]))[0]
 		checks := testkit.Must(list(service["Checks"]))
-		got := fmt.Sprintf("%s %s %s %s", checks[0]["Type"], checks[0]["Method"], child(checks[0]["Header"])["Joule-Check"], checks[0]["Path"])
+		got := fmt.Sprintf("%s %s %s %s", checks[0]["Type"], checks[0]["Method"], checks[0]["Header"], checks[0]["Path"])
 		if !regexp.MustCompile(regexp.MustCompile("ALLOC").ReplaceAllString(want, id)).MatchString(got) || checks[1]["Type"] != "tcp" {
 			t.Errorf("hostd %s: got %s and a %s check, want %s and a tcp check", version, got, checks[1]["Type"], want)
 		}
