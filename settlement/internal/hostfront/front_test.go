@@ -35,7 +35,7 @@ func TestFront(t *testing.T) {
 
 func wantDenied(t *testing.T, what string, err error) {
 	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), "Permission denied by Joule") {
+	if err == nil || !strings.HasPrefix(err.Error(), "RPC Error:: 403,Permission denied by Joule") {
 		t.Errorf("%s: got %v, want a refusal by the front", what, err)
 	}
 }

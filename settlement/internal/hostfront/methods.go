@@ -59,8 +59,12 @@ var (
 	errNoNode = nomadError("node not found") // the client then registers again
 )
 
+// forbidden makes a Nomad client answer a call of its own API, as at a task's secrets/api.sock, with status 403
+// and the rest of the text. Any other error is a 500 there.
+const forbidden = "RPC Error:: 403,"
+
 func denied(format string, args ...any) error {
-	return fmt.Errorf("%w by Joule: %s", errDenied, fmt.Sprintf(format, args...))
+	return fmt.Errorf(forbidden+"%w by Joule: %s", errDenied, fmt.Sprintf(format, args...))
 }
 
 // isForeign reports whether a check has found that an object isn't the host's, rather than failed to find out.
