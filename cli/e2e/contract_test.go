@@ -124,6 +124,7 @@ func TestBadConfigBlock(t *testing.T) {
 		{"a command that is not there", task{command: "/bin/no-such-program"}, []string{"no-such-program"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			tc.spec.direct = true // admission would refuse most of these
 			_, alloc := f.submit(t, tc.spec)
 			failsWith(t, f, alloc, tc.want...)
 			for _, l := range f.leases(t, alloc) {

@@ -50,6 +50,6 @@ func TestDockerJob(t *testing.T) {
 		})
 	}
 
-	_, alloc = f.submit(t, task{args: []string{"show"}, config: map[string]any{"image": ref, "privileged": true}})
+	_, alloc = f.submit(t, task{args: []string{"show"}, config: map[string]any{"image": ref, "privileged": true}, direct: true}) // admission would refuse it
 	failsWith(t, f, alloc, "a task isn't privileged on another's machine")
 }

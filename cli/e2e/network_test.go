@@ -155,7 +155,7 @@ func TestNoNetwork(t *testing.T) {
 
 	// Nomad's own word for it can be had of some versions only: the client of v1.11.2
 	// fails to set such a group up before it asks any driver, that of v1.6.2 doesn't.
-	_, alloc = f.submit(t, task{command: "/bin/bash", args: []string{"-c", "cat /proc/net/dev > /alloc/devices; sleep 0.5"},
+	_, alloc = f.submit(t, task{command: "/bin/bash", args: []string{"-c", "cat /proc/net/dev > /alloc/devices; sleep 0.5"}, direct: true, // admission would convert it
 		mutate: func(j *api.Job) { j.TaskGroups[0].Networks = []*api.NetworkResource{{Mode: "none"}} }})
 	if f.nomadFrom(t, 11) {
 		failsWith(t, f, alloc, "network already configured but not found in state")

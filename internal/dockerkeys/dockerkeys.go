@@ -1,5 +1,5 @@
-// Package dockerkeys lists the keys of Nomad's docker and podman drivers that no Joule host supports.
-// The driver checks them when a task starts, and admission when it converts a job.
+// Package dockerkeys lists the keys of a task's config, and the values of Nomad's docker and podman drivers that no Joule
+// host supports. The driver checks them when a task starts, and admission when a job is submitted.
 package dockerkeys
 
 import (

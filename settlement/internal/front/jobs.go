@@ -28,6 +28,10 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 	if err != nil {
 		return err
 	}
+	more, err := admission.MakeStartable(job)
+	if err != nil {
+		return err
+	}
 	if !ownJobID.MatchString(*job.ID) || r.id != "" && r.id != *job.ID {
 		return &admission.Refusal{Field: "ID", Why: "must have no slash, and be the one in the request's path (got " + strconv.Quote(*job.ID) + ")"}
 	}
@@ -42,7 +46,7 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 			return err
 		}
 	}
-	r.warn(warnings...)
+	r.warn(append(warnings, more...)...)
 	if err := r.warnOfRegion(job, write); err != nil {
 		return err
 	}

@@ -1,0 +1,199 @@
+package admission
+
+import (
+	"fmt"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/confinement"
+)
+
+// startRules has the fields with which Nomad would place a job that then fails on every host. A rule converts its
+// field, or returns why the job is refused. TestEveryFieldHasADecision lists all other fields.
+var startRules = map[string]func(at *site, block any) error{
+	"NetworkResource.Hostname":    on(moveHostname),
+	"NetworkResource.Mode":        on(convertModeNone),
+	"Port.HostNetwork":            on(warnOfHostNetwork),
+	"Service.AddressMode":         on(func(at *site, s *api.Service) error { return at.checkAddressMode(s.AddressMode) }),
+	"Service.Identity":            on(dropServiceIdentity),
+	"Service.PortLabel":           on(checkServicePort),
+	"ServiceCheck.AddressMode":    on(func(at *site, c *api.ServiceCheck) error { return at.checkAddressMode(c.AddressMode) }),
+	"Task.Config":                 on(checkConfig),
+	"Task.KillSignal":             on(checkKillSignal),
+	"TaskArtifact.Chown":          on(dropChown),
+	"TaskArtifact.GetterInsecure": on(warnOfInsecure),
+	"Template.SourcePath":         on(checkTemplateSource),
+	"VolumeMount.PropagationMode": on(checkPropagation),
+}
+
+// on makes a rule of a function for one type of block.
+func on[T any](rule func(*site, *T) error) func(*site, any) error {
+	return func(at *site, block any) error { return rule(at, block.(*T)) }
+}
+
+// site is the place in a job at which a rule is applied.
+type site struct {
+	group    *api.TaskGroup
+	task     *api.Task // nil outside of one
+	field    string
+	warnings *[]string
+}
+
+func (at *site) warn(format string, args ...any) {
+	*at.warnings = append(*at.warnings, at.field+": "+fmt.Sprintf(format, args...))
+}
+
+// MakeStartable applies startRules to a job that has passed Admit, and returns their warnings. Its error is a *Refusal.
+func MakeStartable(job *api.Job) (warnings []string, _ error) {
+	err := visit(site{warnings: &warnings}, "", reflect.ValueOf(job))
+	return warnings, err
+}
+
+// visit applies the rules to a value of the job, and to all blocks in it. prefix names the blocks around it.
+func visit(at site, prefix string, v reflect.Value) error {
+	v = reflect.Indirect(v)
+	if v.Kind() == reflect.Slice {
+		for i := range v.Len() {
+			if err := visit(at, prefix, v.Index(i)); err != nil {
+				return err
+			}
+		}
+	}
+	if v.Kind() != reflect.Struct {
+		return nil
+	}
+	block := v.Addr().Interface()
+	if group, isGroup := block.(*api.TaskGroup); isGroup {
+		at.group = group
+	} else if task, isTask := block.(*api.Task); isTask {
+		at.task = task
+	}
+	if name := reflect.Indirect(v.FieldByName("Name")); name.IsValid() && prefix != "" {
+		prefix = within(strings.TrimSuffix(prefix, ": "), name.String())
+	}
+	for i := range v.NumField() {
+		field := v.Type().Field(i)
+		at.field = prefix + nameInJobFile(field)
+		if rule := startRules[v.Type().Name()+"."+field.Name]; rule != nil {
+			if err := rule(&at, block); err != nil {
+				return refuse(at.field, "%.2000v", err)
+			}
+		}
+		if err := visit(at, at.field+": ", v.Field(i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// moveHostname gives each task its group's host name, which Nomad sets only for drivers that make their own networks.
+func moveHostname(at *site, network *api.NetworkResource) error {
+	if network.Hostname == "" {
+		return nil
+	}
+	for _, task := range at.group.Tasks {
+		if task.Config["hostname"] == nil {
+			task.SetConfig("hostname", network.Hostname)
+		}
+	}
+	network.Hostname = ""
+	at.warn("became config.hostname in the group's tasks")
+	return nil
+}
+
+// convertModeNone avoids a network of mode "none", which the client of Nomad 1.11 fails to set up.
+func convertModeNone(at *site, network *api.NetworkResource) error {
+	if network.Mode != "none" || at.task != nil {
+		return nil
+	}
+	if len(at.group.Tasks) > 1 || len(portLabels(at.group.Networks)) > 0 {
+		constrain(at.group, api.NewConstraint("${attr.nomad.version}", api.ConstraintVersion, "< 1.11.0"))
+		at.warn(`"none" works only on hosts with a Nomad before 1.11: to use any host, write "bridge", or network_mode = "none" in each task's config`)
+		return nil
+	}
+	network.Mode = ""
+	for _, task := range at.group.Tasks {
+		task.SetConfig("network_mode", "none")
+	}
+	at.warn(`"none" became network_mode = "none" in the task's config, which works on every host`)
+	return nil
+}
+
+func warnOfHostNetwork(at *site, port *api.Port) error {
+	if port.HostNetwork != "" && port.HostNetwork != "default" {
+		at.warn("the job waits for a host whose supplier has set up the network %.64q: remove the line to use any host", port.HostNetwork)
+	}
+	return nil
+}
+
+func (at *site) checkAddressMode(mode string) error {
+	if strings.HasPrefix(mode, "alloc") && !hasOwnNetwork(at.group) {
+		return fmt.Errorf(`the group has no address of its own (got %.64q): give it network { mode = "bridge" }`, mode)
+	}
+	return nil
+}
+
+func dropServiceIdentity(at *site, service *api.Service) error {
+	if service.Identity != nil {
+		service.Identity = nil
+		at.warn("is ignored, since Joule has no Consul")
+	}
+	return nil
+}
+
+// needsNoLabel matches a service's port that is missing, a number, or has a variable.
+var needsNoLabel = regexp.MustCompile(`^\d*$|\$\{`)
+
+// checkServicePort is for a group's services. Nomad checks those of a task itself.
+func checkServicePort(at *site, service *api.Service) error {
+	if at.task == nil && !needsNoLabel.MatchString(service.PortLabel) && !slices.Contains(portLabels(at.group.Networks), service.PortLabel) {
+		return fmt.Errorf("must name a port in the group's network block (got %.64q)", service.PortLabel)
+	}
+	return nil
+}
+
+func checkKillSignal(_ *site, task *api.Task) error {
+	if strings.EqualFold(task.KillSignal, "SIGNULL") { // Nomad places no job with any other signal that hosts don't know
+		return fmt.Errorf(`ends no program (got %q): leave it out, or write "SIGINT"`, task.KillSignal)
+	}
+	return nil
+}
+
+// dropChown keeps the Nomad client from looking the task's user up among the host's.
+func dropChown(at *site, artifact *api.TaskArtifact) error {
+	if artifact.Chown && !slices.Contains([]string{"", "root", "nobody"}, at.task.User) {
+		artifact.Chown = false
+		at.warn("is ignored, since hosts don't know the user %.64q: copy the files in the task to change them", at.task.User)
+	}
+	return nil
+}
+
+func warnOfInsecure(at *site, artifact *api.TaskArtifact) error {
+	if value(artifact.GetterInsecure) {
+		at.warn("hosts verify the server's certificate all the same: if it is invalid, use http:// and a checksum")
+	}
+	return nil
+}
+
+// checkTemplateSource refuses a file that nothing can have put into the task's new directory.
+func checkTemplateSource(at *site, template *api.Template) error {
+	source, _ := confinement.TaskPath(value(template.SourcePath)) // Admit has checked it
+	mayExist := len(at.task.Artifacts) > 0 || at.task.DispatchPayload != nil || value(value(at.group.EphemeralDisk).Sticky) ||
+		strings.HasPrefix(source, "../") || strings.Contains(source, "${")
+	if source != "." && !mayExist {
+		return fmt.Errorf(`no host has this file (got %.100q): write data = file("%.64s"), or download it as an artifact`, source, path.Base(source))
+	}
+	return nil
+}
+
+func checkPropagation(_ *site, mount *api.VolumeMount) error {
+	if mode := value(mount.PropagationMode); mode == "bidirectional" {
+		return fmt.Errorf(`must be "private" or "host-to-task" (got %q)`, mode)
+	}
+	return nil
+}
