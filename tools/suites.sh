@@ -70,7 +70,7 @@ its_stories TestHostNetwork TestNoNetwork TestBridgeNetwork TestBridgeFence Test
 
 suite front 230 settlement/{dashboard,nomad,server} settlement/internal/{admission,front,signup,tenants}
 its_stories TestFrontDoor TestUpgradeToTheFrontDoor TestCurrentNomadCLI TestCurrentNomadBehindTheFront TestThreeServersWithTokens TestSignUp \
-	TestDashboardTour TestCustomersDay
+	TestAJobsSafeguardsHold TestDashboardTour TestCustomersDay
 
 suite market 70 settlement/internal/{hostfront,market,nomadstate}
 its_stories TestMarket TestPlacementByCost TestBenchRegion
