@@ -109,8 +109,8 @@ func portsJobFiles(s *stranger) {
 	})
 	s.writeJob("bad", "#job", `node_pool = "gpu"`)
 	s.says(1, "node_pool: this cluster has no such pool", "job run -detach bad.hcl")
-	s.writeJob("bad", "#task", `service { provider = "consul" }`)
-	s.says(1, `provider: must be "nomad"`, "job run -detach bad.hcl")
+	s.writeJob("consul", "#task", `service { provider = "consul" }`)
+	s.says(0, "provider: Joule has no Consul, so the service is registered in Nomad", "job run -detach consul.hcl")
 
 	const job = `POST jobs {"Job":{"ID":"limited","TaskGroups":[{"Name":"g","MaxRunDuration":60000000000}]}}`
 	if status, body := s.call(job, ""); status != http.StatusUnprocessableEntity || !strings.Contains(body, "max_run_duration") {
