@@ -67,7 +67,8 @@ func (p *Port) check(ctx context.Context, from *http.Request, body string) error
 		return fmt.Errorf("the check's port: %w", err)
 	}
 	fillIn := filler(p.Tasks.Env(alloc))
-	address := scheme + "://" + published.String() + "/" + strings.TrimPrefix(fillIn(from.URL.RawQuery), "/")
+	path := fillIn(strings.ReplaceAll(from.URL.RawQuery, "$%7B", "${")) // the link hides a path's variables from Nomad
+	address := scheme + "://" + published.String() + "/" + strings.TrimPrefix(path, "/")
 	req, err := http.NewRequestWithContext(ctx, from.Header.Get(confinement.CheckHeader), address, strings.NewReader(body))
 	if err != nil {
 		return err

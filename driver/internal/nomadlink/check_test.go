@@ -94,7 +94,7 @@ func TestChecksReachOnlyTheirTask(t *testing.T) {
 	const broken = "503 the task answered 500 Internal Server Error"
 	for target, want := range map[string]string{
 		"plain/http/%s?/up":                             "200 ",
-		"plain/http/%s?${PAGE}":                         "200 ",
+		"plain/http/%s?$%%7BPAGE}":                      "200 ",
 		"tls/https/%s?/up":                              "200 ",
 		"plain/http/%s?/exact":                          "200 ",
 		"frozen/http/%s?/broken":                        "200 ",

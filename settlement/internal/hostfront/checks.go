@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/joulecloud/joule/internal/confinement"
@@ -13,6 +14,8 @@ import (
 
 // checksSince is the first release whose hostd runs HTTP checks. On older hosts they stay TCP checks.
 const checksSince = "0.8.0"
+
+var taskVariable = regexp.MustCompile(`\$\{(\w+)\}`)
 
 // httpCheck is a check that admission has marked, with the label of its port.
 type httpCheck struct {
@@ -42,6 +45,8 @@ func (l *Link) rewriteChecks(alloc object) error {
 		}
 		// Variables are filled in later. In the query, no text of the job's can change the path before it.
 		path := strings.ReplaceAll(text(c.check["Path"]), " ", "%20")
+		// Nomad 1.6 fills them in only for check_restart, which would then miss the check. So hostd does it.
+		path = taskVariable.ReplaceAllString(path, "$$%7B$1}")
 		c.check["Path"] = fmt.Sprintf("http://%s%s%s/%s/%s?%s", l.hostd, confinement.CheckPrefix, text(alloc["ID"]), scheme, published[c.port], path)
 		header := object{}
 		for name, values := range child(c.check["Header"]) {

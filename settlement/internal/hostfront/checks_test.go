@@ -14,7 +14,7 @@ import (
 
 func testHTTPChecks(t *testing.T, c *cluster) {
 	for version, want := range map[string]string{
-		"0.8.0+abc": `^http POST map\[Joule-Check:\[HEAD\] Joule-Check-Host:\[a\]\] http://127\.0\.0\.1:647/check/ALLOC/https/127\.0\.0\.1:\d+\?//192\.0\.2\.1/\.\./a%20b$`,
+		"0.8.0+abc": `^http POST map\[Joule-Check:\[HEAD\] Joule-Check-Host:\[a\]\] http://127\.0\.0\.1:647/check/ALLOC/https/127\.0\.0\.1:\d+\?//192\.0\.2\.1/\.\./a%20b/\$%7BPAGE}$`,
 		"0.6.0":     `^tcp HEAD `,
 	} {
 		name := "checks-" + version[2:3]
@@ -30,7 +30,7 @@ func testHTTPChecks(t *testing.T, c *cluster) {
 		task := api.NewTask("main", "docker").SetConfig("image", "web").SetConfig("network_mode", "none")
 		task.Services = []*api.Service{{Name: "web", PortLabel: "http", Checks: []api.ServiceCheck{
 			{Name: "up", Type: "http", Protocol: "https", Method: "HEAD", Header: map[string][]string{"host": {"a"}},
-				Path: "//192.0.2.1/../a b", Interval: time.Second, Timeout: time.Second},
+				Path: "//192.0.2.1/../a b/${PAGE}", Interval: time.Second, Timeout: time.Second},
 			{Name: "open", Type: "tcp", Path: "/", Interval: time.Second, Timeout: time.Second},
 		}}}
 		group := api.NewTaskGroup("web", 1).AddTask(task)
