@@ -19,7 +19,7 @@ func TestAdmissionJudgesAConfigAsTheDriverDoes(t *testing.T) {
 			`"volumes":["a:/b:ro"],"tmpfs":["/t:size=1m"],"volume_driver":"local","storage_opt":[{"size":"20G"}]`,
 			`"mounts":[{"source":"a","target":"/a","volume_options":[{"driver_config":[{"name":"local"}]}]}]`,
 			`"logging":[{"type":"journald","config":[{"tag":"a"}]}],"auth":[{"username":"a","password":"false","tls_verify":true}]`,
-			`"pool":[{"active":256,"fence":"strict","ready_http":"http://[::1]:80/"}],"service":[{"port":80,"protocol":"tcp"}]`,
+			`"pool":[{"active":256,"fence":"strict","ready_http":"http://[::1]:80/"}],"service":[{"port":65535,"protocol":"tcp"}]`,
 			`"image":"","command":"false","init":false,"volumes":[],"work_dir":"","hostname":null`,
 		},
 		false: {
@@ -30,7 +30,8 @@ func TestAdmissionJudgesAConfigAsTheDriverDoes(t *testing.T) {
 			`"mounts":[{"type":"bind","source":"a","target":"a"}]`, `"logging":[{"type":"fluentd"}]`, `"logging":[{"driver":"gelf"}]`,
 			`"mount":[{"source":"a","target":"/a","volume_options":[{"driver_config":[{"options":[{"o":"bind"}]}]}]}]`,
 			`"auth":[{"username":"a"}]`, `"auth":[{"tls_verify":false}]`, `"pool":[{"active":257}]`, `"pool":[{"fence":"strict"}]`,
-			`"pool":[{"active":1,"ready_http":"http://example.com/"}]`, `"service":[{"port":80}]`, `"pool":[{"active":1}],"service":[{"private":true}]`,
+			`"pool":[{"active":1,"ready_http":"http://example.com/"}]`, `"service":[{"port":80}]`,
+			`"pool":[{"active":1}],"service":[{"port":65536}]`, `"pool":[{"active":1}],"service":[{"private":true}]`,
 		},
 	} {
 		for _, fields := range configs {

@@ -70,6 +70,7 @@ var forms = map[string]form{
 	"pool.report_dir":  absolute,
 	"pool.fence":       want(`continue|strict`, `must be "continue" or "strict"`),
 	"pool.standby":     want(`frozen|running`, `must be "frozen" or "running"`),
+	"service.port":     want(`[1-9]\d{0,3}|[1-5]\d{4}|6[0-4]\d{3}|65[0-4]\d\d|655[0-2]\d|6553[0-5]`, "must be from 1 to 65535"),
 	"service.protocol": want(`http|tcp`, `must be "http" or "tcp"`),
 	"service.retry":    want(`safe|all|never`, `must be "safe", "all" or "never"`),
 }

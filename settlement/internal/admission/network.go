@@ -65,7 +65,7 @@ func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports []str
 	}
 	switch {
 	case check.Type != "tcp":
-		return refuse("check.type", `must be "tcp", or "http" in a file that is submitted through Joule (got %.64q)`, check.Type)
+		return refuse("check.type", `hosts can't run it as it is (got %.64q): submit a file with an "http" or "tcp" check`, check.Type)
 	case service.Address != "":
 		return refuse("address", "can't be combined with a check (got %.64q)", service.Address)
 	case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports

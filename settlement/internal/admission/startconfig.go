@@ -11,6 +11,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/dockerkeys"
 	"github.com/joulecloud/joule/settlement/nomad"
+	"github.com/joulecloud/joule/settlement/secrets"
 )
 
 // checkConfig refuses a config that Nomad's servers pass unread, and that every host's driver would refuse.
@@ -36,6 +37,10 @@ func checkConfig(at *site, task *api.Task) error {
 			err = fmt.Errorf("must name a port in the group's network block (got %.64q)", v.Text)
 		case v.Path == "memory_hard_limit" && number > memory && value(resources.MemoryMaxMB) >= 0:
 			err = fmt.Errorf("must be at most the task's memory of %d (got %d): write memory_max in its resources", memory, number)
+		case v.Path == "secrets":
+			_, _, err = secrets.ParseUse(v.Text)
+		case v.Path == "auth_secret":
+			err = secrets.CheckName(v.Text)
 		case v.Path == "runtime" && v.Text == "nvidia" && len(resources.Devices) == 0 && task.Config["devices"] == nil:
 			err = errors.New(`"nvidia" gives no GPU here: write device "nvidia/gpu" {} in the task's resources`)
 		}
