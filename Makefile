@@ -147,14 +147,21 @@ release-programs:
 	GOTOOLCHAIN=$(RELEASE_GO) $(MAKE) build BIN=$(RELEASE)
 	@# Without the shared tags, Nomad keeps the C library's resolver and user database.
 	cd tools/nomad && GOTOOLCHAIN=$(RELEASE_GO) $(GO) build -v -tags= -o ../../$(RELEASE)/nomad github.com/hashicorp/nomad 2>&1 | $(PROGRESS)
+	GOTOOLCHAIN=$(RELEASE_GO) $(MAKE) release-runc
+
+# Hosts require seccomp. libseccomp is under the LGPL, so it is linked dynamically, and isn't shipped.
+.PHONY: release-runc
+release-runc:
+	@pkg-config --exists libseccomp 2>/dev/null || $(call need,libseccomp-dev,pkg-config libseccomp-dev)
+	$(GO) build -C tools/runc -v -tags seccomp -o $(abspath $(RELEASE))/runc github.com/opencontainers/runc 2>&1 | $(PROGRESS)
 
 .PHONY: deb pack-debs
 deb: release-programs ## make the Debian packages of a supplier's host and of a settlement server
 	$(MAKE) pack-debs
 pack-debs: $(TOOLS)/nfpm
-	GO='$(GO)' tools/notices.sh $(RELEASE)/{joule*,plugins/*,nomad} >$(RELEASE)/NOTICES
+	GO='$(GO)' tools/notices.sh $(RELEASE)/{joule*,plugins/*,nomad,runc} >$(RELEASE)/NOTICES
 	export SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct) VERSION=$(VERSION) ARCH=$$($(GO) env GOARCH) BIN=$(RELEASE); \
-		$(NFPM) -config tools/nfpm/nfpm.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
+		$(NFPM) -config tools/nfpm/nfpm.yaml -with tools/nfpm/runc.yaml -target build/joule_$(VERSION)_$$ARCH.deb && \
 		$(NFPM) -config tools/nfpm/nfpm.yaml -with tools/nfpm/host/nfpm.yaml -target build/joule-host_$(VERSION)_$$ARCH.deb && \
 		$(NFPM) -config tools/nfpm/server/nfpm.yaml -with tools/nfpm/server/nomad.yaml -target build/joule-server_$(VERSION)_$$ARCH.deb
 
@@ -172,23 +179,23 @@ DEMO_ARCHIVE = joule-demo_$(VERSION)_linux_$(shell $(GO) env GOARCH)
 
 # The archive with everything that `joule demo` and `joule dev` need.
 .PHONY: pack-demo
-pack-demo: $(TOOLS)/runc
+pack-demo:
 	rm -rf build/joule-demo && mkdir -p build/joule-demo build/dist
-	cp $(RELEASE)/{joule*,plugins/*,nomad} $(TOOLS)/runc build/joule-demo
+	cp $(RELEASE)/{joule*,plugins/*,nomad,runc} build/joule-demo
 	GO='$(GO)' tools/notices.sh build/joule-demo/* >build/joule-demo/NOTICES
 	cp LICENSE build/joule-demo
 	sed 's,/usr/lib/joule/,./,; s,/usr/share/doc/joule/copyright,LICENSE and NOTICES,' tools/nfpm/host/nomad.txt >build/joule-demo/NOTICES.nomad
+	sed 's,/usr/lib/joule/,./,' tools/nfpm/files/runc.txt >build/joule-demo/NOTICES.runc
 	tar -C build --owner=0 --group=0 -czf build/dist/$(DEMO_ARCHIVE).tar.gz joule-demo
 	rm -r build/joule-demo
 
 .PHONY: release
 release: ## make all that people install, with checksums: packages, archives and wheels in build/dist
-	@$(call need,zip python3 pkg-config,zip python3 pkg-config libseccomp-dev)
-	pkg-config --print-errors --exists libseccomp
-	rm -rf build/dist $(RELEASE) $(TOOLS)/runc
+	@$(call need,zip python3,zip python3)
+	rm -rf build/dist $(RELEASE)
 	$(MAKE) deb
 	$(MAKE) wheel
-	GOTOOLCHAIN=$(RELEASE_GO) TOOL_CACHE= $(MAKE) pack-demo
+	$(MAKE) pack-demo
 	cp build/joule{,-host,-server}_$(VERSION)_*.deb build/dist
 	cd build/dist && sha256sum joule* | tee SHA256SUMS
 

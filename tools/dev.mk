@@ -136,6 +136,7 @@ test-fresh: deb $(TOOLS)/nomad build/nomad-current/bin/nomad build/seaweedfs/bin
 test-debs: build $(TOOLS)/nomad $(TOOLS)/gotest $(ROOTS)/bookworm
 	@$(call need,systemd-nspawn ip,systemd-container iproute2)
 	rm -rf $(RELEASE) && cp -r $(BIN) $(RELEASE) && cp $(TOOLS)/nomad $(RELEASE)
+	$(MAKE) release-runc
 	$(MAKE) pack-debs COMPRESSION=none
 
 .PHONY: test-hostile
@@ -408,7 +409,7 @@ VULN_DB ?= file://$(shell cd / && $(GO) mod download golang.org/x/vulndb@latest 
 .PHONY: vuln
 vuln: release-programs $(TOOLS)/govulncheck ## check the packages' programs for published advisories; those of Nomad 1.6.2 are only listed
 	db=$(VULN_DB); $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/nomad | grep -E '^Vulnerability|Found in|Fixed in' || true; \
-		for p in joule joule-shim joule-postgres joule-gpu-probe plugins/nomad-driver-joule; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
+		for p in joule joule-shim joule-postgres joule-gpu-probe plugins/nomad-driver-joule runc; do echo $$p; $(TOOLS)/govulncheck -db $$db -mode binary $(RELEASE)/$$p; done
 
 .PHONY: check-platforms
 check-platforms: ## compile the joule command for macOS and Windows

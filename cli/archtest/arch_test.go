@@ -39,7 +39,7 @@ var outward = []string{"os", "io/fs", "net", "time", "math/rand", "math/rand/v2"
 const vocabulary = "settlement/dimension"
 
 // helpers are small packages that every package may import, unless it is pure.
-var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/exitcode", "internal/filetree", "internal/geo", "internal/pagecache", "internal/sleep", "internal/startcode", "internal/volume"}
+var helpers = []string{"internal/amounts", "internal/atomicfile", "internal/chunks", "internal/confinement", "internal/cuda", "internal/durations", "internal/exitcode", "internal/filetree", "internal/geo", "internal/hostneeds", "internal/pagecache", "internal/sleep", "internal/startcode", "internal/volume"}
 
 var apis = []string{"settlement/api/joule/v1", "settlement/api/joule/v1/joulev1connect"}
 
@@ -84,6 +84,7 @@ var table = map[string]rule{
 	"internal/filetree":               {},
 	"internal/startcode":              {},
 	"internal/runjudge":               {ours: apis[:1], theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"internal/hostneeds":              {},
 	"internal/confinement":            {},
 	"internal/templatecost":           {},
 	"settlement/internal/nomadstate":  {ours: []string{"internal/runjudge", "settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+
+	"github.com/joulecloud/joule/internal/hostneeds"
 )
 
 // Programs are the binaries that a cluster runs. Resolve makes them absolute.
@@ -73,6 +75,9 @@ func (p *Programs) Resolve() error {
 	}
 	if p.Runtime == "" {
 		p.Runtime, _ = findProgram("runc", beside) // without it, tasks run as plain processes
+	}
+	if p.Runtime == "" && isFile(hostneeds.PackagedRunc) {
+		p.Runtime = hostneeds.PackagedRunc
 	}
 	for _, f := range []struct {
 		flag string

@@ -17,6 +17,7 @@ import (
 	"github.com/joulecloud/joule/driver/internal/cni"
 	"github.com/joulecloud/joule/driver/unmount"
 	"github.com/joulecloud/joule/internal/atomicfile"
+	"github.com/joulecloud/joule/internal/hostneeds"
 )
 
 func exists(path string) bool {
@@ -113,7 +114,7 @@ func startedBefore(ctx context.Context, unit string, files ...string) bool {
 // checkPrograms finds what would stop a later step, before an invitation is used up.
 func (s *setup) checkPrograms(ctx context.Context) error {
 	var packages []string
-	for _, p := range [][2]string{{"runc", cmp.Or(findProgram("runc"), findProgram("crun"))}, {"iptables", findProgram("iptables")},
+	for _, p := range [][2]string{{"runc", cmp.Or(firstExisting(hostneeds.PackagedRunc), findProgram("runc"), findProgram("crun"))}, {"iptables", findProgram("iptables")},
 		{"iproute2", findProgram("ip")}} {
 		if p[1] == "" {
 			packages = append(packages, p[0])

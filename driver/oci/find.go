@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/unmount"
+	"github.com/joulecloud/joule/internal/hostneeds"
 )
 
 // Found is a runtime that the supplier named, and what became of it here.
@@ -48,9 +49,20 @@ const (
 	probeTimeout   = 20 * time.Second
 )
 
+// packagedRunc is a variable for tests.
+var packagedRunc = hostneeds.PackagedRunc
+
 // FindRuntime looks for a runtime by name, on PATH, or by absolute path, asks
 // what it is, and tries it. probe nil: it isn't tried.
+//
+// The name "runc" means the package's runc, unless that is missing or lacks its libraries.
 func FindRuntime(ctx context.Context, name string, probe *Probe) Found {
+	if name == "runc" {
+		packaged := FindRuntime(ctx, packagedRunc, probe)
+		if packaged.Version != "" {
+			return packaged
+		}
+	}
 	f := Found{Name: filepath.Base(name)}
 	f.Err = f.look(ctx, name, probe)
 	return f

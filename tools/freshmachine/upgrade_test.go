@@ -70,6 +70,9 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	}
 	host.upgrade("joule-host", number)
 	host.await("joule doctor", "follows no task's links")
+	// New tasks get the package's runc, and the running ones still need Debian's.
+	host.run("apt-get autoremove -y -q; joule doctor", `ok +runc: version [\d.]+ runs`)
+	host.run("grep -l /usr/sbin/runc /var/lib/joule/tasks/*/*.json && test -x /usr/sbin/runc", "")
 	for _, m := range servers {
 		if m != first {
 			shell(t, "cp '%s/root/joule-ca-key.pem' '%s/root'", first.root, m.root)
@@ -89,6 +92,7 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	}
 	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name fresh --port 8080", "")
 	r.awaitAnswer("fresh")
+	host.run("grep -l /usr/lib/joule/runc /var/lib/joule/tasks/*/*.json", "")
 	first.await("joule status", `^Healthy`)
 	first.run("joule operator snapshot verify before.backup", "")
 	first.await("joule operator snapshot verify $(ls -t /var/lib/joule-server.backups/joule-s1-*.backup | head -1)", `settings +\d+ bytes`)
