@@ -17,6 +17,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/cgroup"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/hostneeds"
 )
 
 const (
@@ -73,6 +74,10 @@ func checkRuntimes(ctx context.Context, e *examination) {
 		}
 		works++
 		e.ownKernel = e.ownKernel || found.OwnKernel
+		if found.Name == "runc" && hostneeds.OutdatedRunc(found.Version) != "" {
+			e.warn(name, e.runcAdvice(name), "version %s runs a container, but lacks its makers' security fixes, which are in %s and later", found.Version, hostneeds.SupportedRunc)
+			continue
+		}
 		e.ok(name, "version %s runs a container (%d ms)", found.Version, time.Since(took).Milliseconds())
 	}
 	for _, f := range faults {
@@ -82,6 +87,14 @@ func checkRuntimes(ctx context.Context, e *examination) {
 		}
 		e.add(status, f.name, f.advice, "%s", f.found)
 	}
+}
+
+// runcAdvice says how to replace the runc that runtimes names.
+func (e *examination) runcAdvice(name string) string {
+	if name != "runc" && e.sys.exists(hostneeds.PackagedRunc) {
+		return fmt.Sprintf(`replace %q by "runc" in runtimes of %s, which means the package's runc; then restart hostd`, name, e.opt.Config)
+	}
+	return "upgrade Joule's package, which includes runc, or install a release from https://github.com/opencontainers/runc"
 }
 
 // reason is an error's last words, without the name that the check has already.

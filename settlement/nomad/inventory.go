@@ -41,6 +41,7 @@ type Node struct {
 	GPUModel  string
 	Throttles bool // no task gets more CPU than it reserves
 
+	RuncVersion  string      // by its own word; "": it has no runc, or doesn't say
 	DownloadMbit int         // a second, by its own word; 0: unknown
 	SellsUntil   time.Time   // the next end of its selling hours; zero: it sells all day
 	GPUResults   []GPUResult // for each measured model; see Measurement
@@ -109,6 +110,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 	n.Unguarded = d.Attributes[confinement.GuardAttribute] != "true"
 	n.ID, n.Supplier = s.ID, d.Attributes["driver.joule.supplier"]
 	n.Throttles = d.Attributes["driver.joule.isolation.cpu_hard_limit"] == "true"
+	n.RuncVersion = d.Attributes["driver.joule.runtime.runc.version"]
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
 	mbit, _ := strconv.Atoi(d.Attributes["driver.joule.download_mbit"])
 	n.DownloadMbit = min(max(mbit, 0), 1<<20)

@@ -55,6 +55,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		unplacedAlerts(&a, waits)
 		o.directHostsAlert(ctx, &a)
 		o.unguardedHostsAlert(ctx, &a, "")
+		o.outdatedRuncAlert(ctx, &a, "")
 	}
 	return a.response(servers, hosts, gateways), ctx.Err()
 }
