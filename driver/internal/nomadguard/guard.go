@@ -37,6 +37,8 @@ type Config struct {
 // It returns nil if a signal asked for that. The client starts even if it can't be protected, since it has running
 // tasks; hostd then takes no new ones.
 func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
+	// The client makes tasks' directories, templates and artifacts, which a task's user must be able to read.
+	unix.Umask(0o022)
 	dirs, err := findDirs(cfg.Command[2:])
 	if err != nil {
 		return fmt.Errorf("read the Nomad client's configuration: %w", err)
