@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"syscall"
 
 	"github.com/joulecloud/joule/driver/plugin"
 	"github.com/joulecloud/joule/driver/release"
@@ -15,5 +16,7 @@ func main() {
 		fmt.Println("nomad-driver-joule version", release.Version())
 		return
 	}
+	// The agent's umask would reach tasks' /etc/hosts and /etc/resolv.conf, and the commands of `nomad alloc exec`.
+	syscall.Umask(0o022)
 	plugin.Serve()
 }

@@ -67,7 +67,7 @@ func TestBundle(t *testing.T) {
 	if !slices.Equal(p.Env, []string{"A=1", "B=2", "PATH=" + pathDefault}) || p.Cwd != "/local" || !p.NoNewPrivileges {
 		t.Errorf("got process %+v", p)
 	}
-	if diff := cmp.Diff(specs.User{UID: 1001, GID: 1002, AdditionalGids: []uint32{44}}, p.User); diff != "" {
+	if diff := cmp.Diff(specs.User{UID: 1001, GID: 1002, Umask: new(uint32(0o022)), AdditionalGids: []uint32{44}}, p.User); diff != "" {
 		t.Errorf("user (-want +got):\n%s", diff)
 	}
 	for name, set := range map[string][]string{

@@ -209,6 +209,7 @@ func (h Host) spec(t *Task) (s *specs.Spec, links map[string]string, err error) 
 	if err != nil {
 		return nil, nil, err
 	}
+	user.Umask = new(uint32(0o022)) // without it, `runc exec` passes on its caller's
 	mounts = append(mounts, t.memoryMounts(mounts)...)
 	workDir := t.WorkDir
 	if workDir == "" {
