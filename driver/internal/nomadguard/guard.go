@@ -43,6 +43,11 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("read the Nomad client's configuration: %w", err)
 	}
+	if cfg.HostDataDir != "" && AllocDir(cfg.HostDataDir) != dirs.alloc { // this client's first start under the guard
+		if err := checkNoOtherDrivers(dirs); err != nil {
+			return err
+		}
+	}
 	if !cfg.KeepLinks {
 		if err := protect(dirs.alloc); err != nil {
 			log.Error("the allocations' directory can't be protected", "error", err)

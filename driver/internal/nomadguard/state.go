@@ -59,7 +59,7 @@ type group struct {
 }
 
 type task struct {
-	Name          string
+	Name, Driver  string
 	Templates     []template
 	RestartPolicy struct{ Attempts int }
 	Lifecycle     *lifecycle // nil: it is a main task
