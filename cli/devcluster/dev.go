@@ -171,7 +171,8 @@ func (o *devOptions) run(ctx context.Context, dir string, out io.Writer) (err er
 	c, err := Start(startCtx, Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Programs: o.Programs, Hosts: hosts, Registries: append(o.registries, registry, "*"),
 		Servers: o.servers, Tokens: o.tokens, NoACLs: !o.acls, SettlementAddr: o.settlement, NomadAddr: o.nomad,
-		GatewayDomain: devDomain, GatewayAddr: gateway, Out: out, Reachable: append(strings.Fields(bucket.local), volumes.Addr), ServerExtra: loopbackBuckets + volumes.Block,
+		HeartbeatGrace: 87600 * time.Hour, // as in production
+		GatewayDomain:  devDomain, GatewayAddr: gateway, Out: out, Reachable: append(strings.Fields(bucket.local), volumes.Addr), ServerExtra: loopbackBuckets + volumes.Block,
 	})
 	if err != nil && ctx.Err() != nil {
 		return errors.New("the cluster's start was interrupted")

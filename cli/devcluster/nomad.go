@@ -61,11 +61,13 @@ server {
   bootstrap_expect = 1
   raft_multiplier  = 1
   heartbeat_grace  = %q
+
+  failover_heartbeat_ttl = %q
 }
 limits {
   rpc_max_conns_per_client = 0 # a settlement server has one for each host
 }
-`, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf, cmp.Or(c.cfg.HeartbeatGrace, 10*time.Second))
+`, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf, cmp.Or(c.cfg.HeartbeatGrace, 10*time.Second), max(c.cfg.HeartbeatGrace, 5*time.Minute))
 	if err != nil {
 		return err
 	}

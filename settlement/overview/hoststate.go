@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/internal/durations"
+	"github.com/joulecloud/joule/internal/hostneeds"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -64,12 +66,14 @@ type host struct {
 	silent time.Duration
 	heard  bool        // since this server started
 	node   *nomad.Node // nil: Nomad doesn't say
+
+	strictNomad bool // Nomad refuses new nodes
 }
 
 // eachHost judges the hosts above an id, of one supplier or with 0 of all, until visit returns
 // false. nodes is nil if Nomad's are unknown. visit may not keep its argument.
 func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after ledger.HostID, nodes map[string]*nomad.Node, visit func(*ledger.Ledger, *host) bool) error {
-	var h host
+	h := host{strictNomad: o.isNomadStrict()}
 	now := o.src.Now()
 	return o.scan(ctx, func(l *ledger.Ledger) bool {
 		if after >= l.HostCount() {
@@ -86,6 +90,13 @@ func (o *Overview) eachHost(ctx context.Context, of ledger.SupplierID, after led
 		h.state = h.judge(l, nodes != nil, now)
 		return visit(l, &h)
 	})
+}
+
+func (o *Overview) isNomadStrict() bool {
+	if o.src.TenantAlerts == nil {
+		return false
+	}
+	return slices.ContainsFunc(o.src.TenantAlerts(), func(a *joulev1.Alert) bool { return a.Code == hostneeds.StrictIntroduction })
 }
 
 // knownNodes waits for Nomad's nodes; nil if they don't come.
@@ -149,7 +160,12 @@ func (h *host) condition(supplier string) *joulev1.Condition {
 	case hostStakeShort:
 		return condition(severity, "stake short", join("; ", "the stake covers no further task", goOn), stakeAdvice(supplier))
 	case hostNotInNomad:
-		return condition(severity, "not connected", "Nomad, which places the tasks, can't reach it", "Check that the service `nomad` runs on the machine, then run `joule doctor` on it.")
+		if h.strictNomad {
+			return condition(severity, hostneeds.RefusedByNomad, "Nomad can't reach it, and refuses new nodes because its client_introduction is strict",
+				"Ask the operator to set `client_introduction { enforcement = \"warn\" }` on Nomad's servers.")
+		}
+		return condition(severity, "not connected", "Nomad, which places the tasks, can't reach it",
+			"Check that the service `nomad` or `joule-nomad-client` runs on the machine, then run `joule doctor` on it.")
 	case hostUnhealthy:
 		fault := phrase(h.node.Fault)
 		summary, advice := nameFault(fault)

@@ -61,8 +61,8 @@ func runCashier(m *machine) {
 	m.run("! runuser -u joule-cashier -- ls /etc/joule/server && ! runuser -u joule-server -- ls /etc/joule/cashier", "")
 	m.run("dpkg -i joule-server*.deb", "")
 	m.await("joule cashier status", "withdrawal/1 +payout +sent")
-	m.await("joule status", "Healthy, with 2 warnings.\n3 of 3 servers")
-	m.run("joule status --output json", "nomad_unmanaged.*nomad_exposed") // this test's Nomad is the operator's own
+	m.await("joule status", "Healthy, with 3 warnings.\n3 of 3 servers")
+	m.run("joule status --output json", "nomad_unmanaged.*nomad_exposed.*nomad_heartbeat_grace") // this test's Nomad is the operator's own
 }
 
 // hostsLife has a machine join, be mended, restart, leave while it works, and join again.

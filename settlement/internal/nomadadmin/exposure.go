@@ -1,6 +1,7 @@
 package nomadadmin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/hostneeds"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -68,15 +70,46 @@ func (w *Watcher) look(ctx context.Context) (alerts []*joulev1.Alert) {
 		warn("nomad_exposed", fmt.Sprintf("Strangers may be able to reach the Nomad of %s: %s.", w.Server, strings.Join(faults, "; ")),
 			"Turn on ACLs, mutual TLS and gossip encryption, and bind the HTTP API to loopback. See docs/guides/operator/nomad.md.")
 	}
+	if timers := self.shortTimers(); len(timers) > 0 {
+		warn("nomad_heartbeat_grace", fmt.Sprintf("The Nomad of %s would replace hosts' tasks during an outage of the settlement servers: %s.", w.Server, strings.Join(timers, "; ")),
+			"Set `heartbeat_grace` and `failover_heartbeat_ttl` to \"87600h\" on Nomad's servers, or to at least \"1h\" if they have other nodes too. See docs/guides/operator/nomad.md.")
+	}
+	if self.Config.Server.Enabled && self.Config.Server.ClientIntroduction.Enforcement == "strict" {
+		warn(hostneeds.StrictIntroduction, "The Nomad of "+w.Server+" refuses new and returning hosts: its client_introduction is strict, and hosts have no introduction token.",
+			"Set `client_introduction { enforcement = \"warn\" }` on Nomad's servers, and close their RPC port instead. See docs/guides/operator/nomad.md.")
+	}
 	return alerts
 }
 
-// agent is the part of /v1/agent/self that says who can reach a Nomad agent.
+// outageMin is the shortest outage of all settlement servers that tasks should outlast.
+const outageMin = time.Hour
+
+// shortTimers lists the settings by which Nomad gives nodes up too soon. Their heartbeats pass through the settlement servers.
+func (a *agent) shortTimers() (timers []string) {
+	server := a.Config.Server
+	if !server.Enabled { // a client doesn't know its servers' settings
+		return nil
+	}
+	// An agent reports 0 for a setting that has Nomad's default.
+	if grace := cmp.Or(server.HeartbeatGrace, 10*time.Second); grace < outageMin {
+		timers = append(timers, "its heartbeat_grace is "+grace.String())
+	}
+	if ttl := cmp.Or(server.FailoverHeartbeatTTL, 5*time.Minute); ttl < outageMin {
+		timers = append(timers, "its failover_heartbeat_ttl is "+ttl.String())
+	}
+	return timers
+}
+
+// agent is the part of /v1/agent/self that says who can reach a Nomad agent, and how it treats nodes.
 type agent struct {
 	Config struct {
 		Addresses struct{ HTTP, RPC, Serf string }
 		ACL       struct{ Enabled bool }
-		Server    struct{ Enabled bool }
+		Server    struct {
+			Enabled                              bool
+			HeartbeatGrace, FailoverHeartbeatTTL time.Duration
+			ClientIntroduction                   struct{ Enforcement string } // from Nomad 1.11 on
+		}
 		TLSConfig struct{ EnableHTTP, VerifyHTTPSClient, EnableRPC, RPCUpgradeMode bool }
 	}
 	Stats struct {

@@ -40,6 +40,8 @@ server {
   enabled          = true
   bootstrap_expect = 1
   heartbeat_grace  = "1h"
+
+  failover_heartbeat_ttl = "1h"
 }
 acl {
   enabled = true
