@@ -50,7 +50,7 @@ its_stories TestDemoPrintsTheREADMETranscript TestDemoOfManyShortTasksUnderLoad 
 
 suite installation 50 tools/nfpm driver/doctor Makefile
 its_stories TestPackage TestPackageFindsPluginDir TestUnit TestPackageRespectsTheUnitsState TestServerPackage TestInstalledPrograms \
-	TestNoticesNameNomadsOtherLicences
+	TestNoticesNameNomadsOtherLicences TestPackageLeavesAnOwnClientItsDrivers
 
 suite tasks 130 driver/{container,hostd,image,oci,plugin,shim}
 its_stories TestNomadCommands TestNoFunds TestFundsRunOut TestBadConfigBlock TestTooDear TestNomadsExampleJob TestDockerJob TestExecTTY \

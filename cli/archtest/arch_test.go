@@ -232,7 +232,7 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"driver/internal/nomadclient", "internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
@@ -245,17 +245,18 @@ var table = map[string]rule{
 	"driver/internal/nomadlink":  {ours: []string{"driver/machine", "driver/session"}},
 	"driver/internal/nomadguard": {ours: []string{"driver/diskuse", "driver/machine", "driver/nofollow", "driver/oci", "driver/unmount", "internal/templatecost"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/hcl", "github.com/prometheus/procfs", "go.etcd.io/bbolt", "golang.org/x/sys/unix"}},
-	"driver/hostcall":          {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
-	"driver/join/invitation":   {ours: []string{"settlement/textfile"}},
-	"driver/internal/cni":      {},
-	"driver/internal/datadisk": {},
-	"internal/lanaddr":         {},
+	"driver/hostcall":             {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
+	"driver/join/invitation":      {ours: []string{"settlement/textfile"}},
+	"driver/internal/nomadclient": {},
+	"driver/internal/cni":         {},
+	"driver/internal/datadisk":    {},
+	"internal/lanaddr":            {},
 	"driver/join": {
-		ours: []string{"internal/lanaddr", "driver/internal/cni", "driver/internal/datadisk", apis[0], "keepalive", "driver/cdi", "driver/gpu", "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
+		ours: []string{"driver/internal/nomadclient", "internal/lanaddr", "driver/internal/cni", "driver/internal/datadisk", apis[0], "keepalive", "driver/cdi", "driver/gpu", "driver/doctor", "driver/hostapi", "driver/hostcall", "driver/hostd", "driver/join/invitation", "driver/machine", "driver/release", "driver/shim", "driver/unmount",
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/internal/cni", "driver/internal/datadisk", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"driver/internal/nomadclient", "driver/internal/cni", "driver/internal/datadisk", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/oci"
 )
@@ -18,8 +19,6 @@ import (
 const smtpPorts = "25,465,587"
 
 const (
-	// nomadBridge is the bridge to which Nomad connects groups' networks.
-	nomadBridge = "nomad"
 	// limitChain, in the host's mangle table, drops what exceeds the bandwidth limit.
 	limitChain = "JOULE-LIMIT"
 	// limitEvery is how soon the limit is back after a firewall reload.
@@ -29,6 +28,7 @@ const (
 // keepBandwidthLimit limits the traffic between all groups and the outside, until ctx ends.
 func (r *Runner) keepBandwidthLimit(ctx context.Context) {
 	limit := r.cfg.Isolation.Bandwidth
+	nomadBridge := nomadclient.Find("").Bridge
 	if limit == 0 {
 		if _, err := net.InterfaceByName(nomadBridge); err == nil {
 			_ = mangle(ctx, "-F", limitChain) // it exists only if a limit was set before

@@ -39,7 +39,7 @@ func (s *setup) chooseDisk(ctx context.Context) error {
 	if s.disk == current && isMounted {
 		return nil
 	}
-	if current != "" || exists(nomadDropIn) {
+	if current != "" || exists(s.client.DropIn()) {
 		return fmt.Errorf("--data-dir %q: a host's files can't move: run `joule leave`, and join with a new invitation", s.DataDir)
 	}
 	if _, err := os.Lstat(s.disk); err == nil {

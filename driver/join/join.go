@@ -16,6 +16,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/hostcall"
 	"github.com/joulecloud/joule/driver/hostd"
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 	"github.com/joulecloud/joule/driver/join/invitation"
 	"github.com/joulecloud/joule/driver/machine"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -31,6 +32,7 @@ type Options struct {
 	// Offer returns the first prices. It is called only on a machine that hasn't joined.
 	Offer func() (*joulev1.SetOfferRequest, error)
 	// ReplaceNomad returns an error unless a Nomad agent with another configuration may be taken over.
+	// After an error, Join runs a second client beside that agent if it can.
 	ReplaceNomad func() error
 	Deadline     time.Duration // of Leave: for running tasks to end
 	Force        bool          // of Leave: don't tell the cluster
@@ -48,6 +50,7 @@ type setup struct {
 	cfg     hostd.Config
 	disk    string // the directory for images and tasks' files; "": there is no second disk
 	nomad   *joulev1.NomadClient
+	client  nomadclient.Client
 }
 
 // step brings one part of the machine into shape, and takes that back. undo may be nil.
@@ -57,6 +60,7 @@ type step struct {
 
 var steps = []step{
 	{apply: (*setup).checkPrograms},
+	{apply: (*setup).chooseClient},
 	{apply: (*setup).chooseDisk},
 	{apply: (*setup).examineMachine},
 	{(*setup).enroll, (*setup).forgetCluster},
@@ -65,6 +69,7 @@ var steps = []step{
 	{(*setup).writeTestImage, (*setup).removeImages},
 	{(*setup).describeGPUs, (*setup).removeGPUSpec},
 	{apply: (*setup).chooseNomadRoute},
+	{apply: (*setup).writeSecondUnit},
 	{(*setup).startHostd, (*setup).stopHostd},
 	{(*setup).startNomad, (*setup).removeNomad},
 	{(*setup).awaitReady, (*setup).drainAndRetire},
@@ -78,7 +83,7 @@ func Join(ctx context.Context, o Options) (*joulev1.JoinedHost, error) {
 		return nil, err
 	}
 	defer unlock()
-	s := &setup{Options: o}
+	s := &setup{Options: o, client: nomadclient.Find("")}
 	for _, step := range steps {
 		if err := step.apply(s, ctx); err != nil {
 			return s.host, err
@@ -94,7 +99,7 @@ func Leave(ctx context.Context, o Options) (*joulev1.JoinedHost, error) {
 		return nil, err
 	}
 	defer unlock()
-	s := &setup{Options: o}
+	s := &setup{Options: o, client: nomadclient.Find("")}
 	if err := s.loadCluster(); errors.Is(err, ErrNotJoined) && s.cluster != nil {
 		s.Force = true // an earlier run got as far as removing the key
 	} else if err != nil {

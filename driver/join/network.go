@@ -12,12 +12,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/keepalive"
 )
 
 const (
-	bridgeName    = "nomad"
 	defaultSubnet = "172.26.64.0/20"       // Nomad's
 	proxyFile     = "/etc/joule/proxy.env" // the package's units read it
 	reachWait     = 10 * time.Second
@@ -32,7 +32,11 @@ func (s *setup) chooseSubnet(ctx context.Context, nomadServers []string) (netip.
 	if err != nil {
 		return netip.Prefix{}, err
 	}
-	taken := routedNetworks(routes)
+	bridgeName := s.client.Bridge
+	taken := routedNetworks(routes, bridgeName)
+	if s.client == nomadclient.Second { // the other client's bridge appears only with its first task
+		taken = append(taken, netip.MustParsePrefix(defaultSubnet))
+	}
 	for _, addr := range s.peerAddresses(ctx, nomadServers) {
 		taken = append(taken, netip.PrefixFrom(addr, addr.BitLen()))
 	}
@@ -61,7 +65,7 @@ func (s *setup) chooseSubnet(ctx context.Context, nomadServers []string) (netip.
 
 // routedNetworks returns the destinations and routers in the output of `ip route`. It leaves out
 // the bridge's own routes, and those that stand for the whole internet.
-func routedNetworks(routes string) []netip.Prefix {
+func routedNetworks(routes, bridgeName string) []netip.Prefix {
 	var found []netip.Prefix
 	for line := range strings.Lines(routes) {
 		words := strings.Fields(line)

@@ -19,7 +19,7 @@ func TestSubnetCollidesWithNoRoute(t *testing.T) {
 		"172.16.0.0/12 dev wg0 table 51820 scope link":                                                      "10.226.240.0/20",
 		"172.16.0.0/12 dev wg0\n10.0.0.0/8 dev wg0\n192.168.0.0/16 dev wg0":                                 "198.18.240.0/20",
 	} {
-		got, err := freeSubnet(netip.MustParsePrefix(defaultSubnet), routedNetworks(routes))
+		got, err := freeSubnet(netip.MustParsePrefix(defaultSubnet), routedNetworks(routes, "nomad"))
 		if err != nil || got.String() != want {
 			t.Errorf("%q: got %v, %v, want %s", routes, got, err, want)
 		}

@@ -18,17 +18,15 @@ import (
 	"github.com/zclconf/go-cty/cty"
 
 	"github.com/joulecloud/joule/driver/internal/cni"
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 // The client has directories of its own, so that another Nomad's files stay as they are.
 const (
-	nomadUnit     = "nomad"
-	nomadUnitFile = "/etc/systemd/system/nomad.service" // written only if there is no such unit
-	nomadDropIn   = nomadUnitFile + ".d/joule.conf"
-	nomadDir      = "/etc/joule/nomad"
-	nomadDataDir  = "/var/lib/joule-nomad"
-	bundledNomad  = "/usr/lib/joule/nomad"
+	nomadDir     = "/etc/joule/nomad"
+	nomadDataDir = "/var/lib/joule-nomad"
+	bundledNomad = "/usr/lib/joule/nomad"
 )
 
 const nomadUnitText = `# Written by joule join.
@@ -61,6 +59,11 @@ advertise {
   rpc  = "127.0.0.1"
   serf = "127.0.0.1"
 }
+{{- with .Second}}
+ports {
+  http = {{.Port}}
+}
+{{- end}}
 
 acl {
   enabled = {{.Acls}}
@@ -83,6 +86,15 @@ client {
 {{- end}}
 
   bridge_network_subnet = {{quote .Subnet}}
+{{- with .Second}}
+
+  # The machine's other Nomad client has the defaults. A mapped port would take the traffic of that client's task,
+  # and Nomad removes the cgroups below its parent that it doesn't know.
+  bridge_network_name = {{quote .Bridge}}
+  min_dynamic_port    = 61000
+  max_dynamic_port    = 65000
+  cgroup_parent       = "/nomad-joule"
+{{- end}}
 
   # A stopped task may finish long requests, such as a model's generation.
   max_kill_timeout = "10m"
@@ -134,6 +146,15 @@ func nomadProgram(ctx context.Context) string {
 	return firstExisting(bundledNomad)
 }
 
+func (s *setup) dropInText(ctx context.Context) []byte {
+	program := nomadProgram(ctx)
+	// From 1.7 on, all clients of a machine set the cores of the same cgroups.
+	if s.client == nomadclient.Second && exists(bundledNomad) {
+		program = bundledNomad
+	}
+	return []byte(strings.Replace(nomadDropInText, "@NOMAD@", program, 1))
+}
+
 // nomadFiles returns the contents of the client's files by path.
 func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (map[string][]byte, error) {
 	reserved, err := s.cfg.Sell.Reserved()
@@ -145,19 +166,24 @@ func (s *setup) nomadFiles(ctx context.Context, client *joulev1.NomadClient) (ma
 		return nil, err
 	}
 	cniDir, _ := cni.Find("") // an earlier step has checked it
+	var second *nomadclient.Client
+	if s.client == nomadclient.Second {
+		second = &s.client
+	}
 	var config bytes.Buffer
 	err = nomadConfig.Execute(&config, struct {
 		*joulev1.NomadClient
 		Host, CNI, Reserved, Subnet, Disk string
 		Plugins                           []string
-	}{client, s.cfg.Host, cniDir, reserved.HCL(), subnet.String(), s.disk, plugins})
-	dropIn := strings.Replace(nomadDropInText, "@NOMAD@", nomadProgram(ctx), 1)
-	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), nomadDropIn: []byte(dropIn)}
+		Second                            *nomadclient.Client
+	}{client, s.cfg.Host, cniDir, reserved.HCL(), subnet.String(), s.disk, plugins, second})
+	files := map[string][]byte{nomadDir + "/client.hcl": config.Bytes(), s.client.DropIn(): s.dropInText(ctx)}
 	if len(client.CaPem) > 0 {
 		files[nomadDir+"/ca.pem"], files[nomadDir+"/cert.pem"], files[nomadDir+"/key.pem"] = client.CaPem, client.CertPem, client.KeyPem
 	}
-	if firstExisting(nomadUnitFile, "/usr/lib/systemd/system/nomad.service", "/lib/systemd/system/nomad.service") == "" {
-		files[nomadUnitFile] = []byte(nomadUnitText)
+	service := s.client.Unit + ".service"
+	if firstExisting(s.client.UnitFile(), "/usr/lib/systemd/system/"+service, "/lib/systemd/system/"+service) == "" {
+		files[s.client.UnitFile()] = []byte(nomadUnitText)
 	}
 	return files, err
 }
@@ -185,7 +211,7 @@ func (s *setup) startNomad(ctx context.Context) error {
 	if err := linkPlugins(); err != nil {
 		return err
 	}
-	return s.keepRunning(ctx, nomadUnit, "fetches tasks from the operator's servers", paths...)
+	return s.keepRunning(ctx, s.client.Unit, "fetches tasks from the operator's servers", paths...)
 }
 
 func linkPlugins() error {
@@ -208,6 +234,7 @@ func linkPlugins() error {
 // removeNomad stops the client, if Join has set it up. A Nomad that was there before gets its own
 // configuration back, and stays stopped.
 func (s *setup) removeNomad(ctx context.Context) error {
+	nomadUnit, nomadUnitFile, nomadDropIn := s.client.Unit, s.client.UnitFile(), s.client.DropIn()
 	if !exists(nomadDropIn) {
 		return nil
 	}

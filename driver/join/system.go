@@ -131,8 +131,6 @@ func (s *setup) checkPrograms(ctx context.Context) error {
 		return fmt.Errorf("%s lacks the CNI plugins %s: install them there", cniDir, strings.Join(missingPlugins, ", "))
 	case nomadProgram(ctx) == "":
 		return errors.New("this machine needs Nomad 1.6 or later to receive tasks: the package joule-host includes it")
-	case !exists(nomadDropIn) && (systemctl(ctx, "is-active", "--quiet", nomadUnit) == nil || systemctl(ctx, "is-enabled", "--quiet", nomadUnit) == nil):
-		return s.ReplaceNomad()
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func joinCommand(b *frame.Builder) *cli.Command {
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the host (default: the hostname)"},
 			&cli.StringFlag{Name: "data-dir", Usage: "`DIRECTORY` on a second disk, for images and tasks' files"},
 			frame.SwitchFlag("allow-private", "let jobs use the private bucket and registries that the invitation names, without a prompt"),
-			&cli.BoolFlag{Name: "replace-nomad", Usage: "take over a Nomad agent that runs here", DisableDefaultText: true},
+			&cli.BoolFlag{Name: "replace-nomad", Usage: "take over a Nomad agent that runs here, once it has no tasks (default: run a second client beside it)", DisableDefaultText: true},
 		}, offerFlags()...),
 	})
 }
@@ -84,11 +84,10 @@ func joinHost(in *frame.Invocation) (err error) {
 			return first, err
 		},
 		ReplaceNomad: func() error {
-			const situation = "the nomad service is already in use here, and would lose its current work"
-			if in.CLI.Bool("replace-nomad") || in.CanAsk() && in.AskYes("Take it over? (%s)", situation) {
+			if in.CLI.Bool("replace-nomad") {
 				return nil
 			}
-			return frame.Invalidf("--replace-nomad allows that; its own files are kept", situation)
+			return frame.Invalidf("drain it, and add --replace-nomad; its own files are kept", "the nomad service here was set up for Joule by hand")
 		}})
 	if joined != nil && invited != nil && invited.Login != "" {
 		takeLogin(in, invited.Login)
