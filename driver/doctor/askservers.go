@@ -6,6 +6,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/hostcall"
 	"github.com/joulecloud/joule/driver/hostd"
+	"github.com/joulecloud/joule/internal/hostneeds"
 )
 
 // joinedNomadDir has the configuration of a Nomad client that `joule join` has set up.
@@ -30,6 +31,22 @@ func (e *examination) askServers(ctx context.Context) bool {
 	default:
 		e.fail("node", cmp.Or(c.GetAdvice(), "try again in 30 seconds"), "the servers say that it gets no work: %s", cmp.Or(c.GetDetail(), c.GetSummary()))
 	}
+	return true
+}
+
+// failRefusedNode reports whether the settlement servers say that Nomad refuses this host. Its client is only told
+// "Permission denied", and doesn't answer while it tries again.
+func (e *examination) failRefusedNode(ctx context.Context) bool {
+	cluster := e.cluster()
+	if cluster == nil {
+		return false
+	}
+	state, _ := cluster.State(ctx) // checkServers reports an error
+	c := state.GetHost().GetCondition()
+	if c.GetSummary() != hostneeds.RefusedByNomad {
+		return false
+	}
+	e.fail("node", c.Advice, "the servers say that it gets no work: %s", c.Detail)
 	return true
 }
 

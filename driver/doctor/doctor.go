@@ -22,6 +22,7 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/hostd"
 	"github.com/joulecloud/joule/driver/image"
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 	"github.com/joulecloud/joule/driver/owner"
 )
 
@@ -61,6 +62,15 @@ type Options struct {
 	NomadAddr  string        // of the local agent's HTTP API
 	NomadToken string        // "": none
 	Timeout    time.Duration // of each question to another process or machine
+}
+
+// forClient drops the address and the token if they are meant for the owner's own Nomad. A second client would pass
+// that token on to the operator's servers.
+func (o Options) forClient(client nomadclient.Client) Options {
+	if client == nomadclient.Second {
+		o.NomadAddr, o.NomadToken = "http://127.0.0.1:"+client.Port, ""
+	}
+	return o
 }
 
 // System is what the checks ask of the machine.
@@ -152,6 +162,7 @@ func (e *examination) fail(check, advice, format string, args ...any) {
 
 // Examine runs every check. It returns an error only where ctx has ended.
 func Examine(ctx context.Context, sys *System, opt Options) (*Report, error) {
+	opt = opt.forClient(nomadclient.Find(sys.Root))
 	e := &examination{sys: sys, opt: opt, report: &Report{Config: opt.Config}}
 	return e.run(ctx, []area{
 		{"config", checkConfig},

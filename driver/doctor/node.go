@@ -15,7 +15,7 @@ import (
 
 const (
 	hostAttribute = "driver.joule.host"
-	onlyJoule     = `write client { options { "driver.allowlist" = "joule" } } into the agent's configuration, then restart the Nomad client`
+	onlyJoule     = `drain the node, so that no task of another driver is left running; write client { options { "driver.allowlist" = "joule" } } into the agent's configuration, then restart the Nomad client`
 	seeServers    = "check that this machine can reach the servers in the agent's client block, then restart the Nomad client"
 )
 
@@ -52,6 +52,7 @@ func (e *examination) getNode(ctx context.Context, id string) *node {
 	case status == http.StatusForbidden:
 		e.warn("driver", "set NOMAD_TOKEN to a token with node:read", "can't be queried: %v", err)
 		e.checkWithoutToken()
+	case e.failRefusedNode(ctx):
 	case status == http.StatusNotFound:
 		e.fail("node", "restart the Nomad client", "Nomad doesn't know this node")
 	default:

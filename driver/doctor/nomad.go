@@ -64,6 +64,10 @@ func checkNomad(ctx context.Context, e *examination) {
 		}
 		return
 	case err != nil:
+		// An agent that hangs has used up ctx.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.opt.Timeout)
+		defer cancel()
+		e.failRefusedNode(ctx)
 		e.failNoAgent(ctx, err)
 		if !e.guessPlugin(ctx) {
 			e.fail("plugin", e.link("PLUGIN_DIR")+"; "+e.configurePlugin(), "not found in %s", strings.Join(pluginDirs, ", "))

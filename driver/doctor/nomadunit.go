@@ -2,9 +2,15 @@ package doctor
 
 import (
 	"context"
+	"errors"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
+
+	"github.com/joulecloud/joule/driver/internal/nomadclient"
 )
 
 // Unit is the state of a systemd service.
@@ -31,32 +37,50 @@ func systemdUnit(ctx context.Context, name string) (u Unit) {
 // failNoAgent reports that no Nomad agent answers, with the reason if systemd knows it.
 func (e *examination) failNoAgent(ctx context.Context, err error) {
 	const elsewhere = "  # NOMAD_ADDR names an agent that listens elsewhere"
-	installed := e.sys.exists("/usr/lib/systemd/system/nomad.service") || e.sys.exists("/etc/systemd/system/nomad.service")
-	if !installed || !e.sys.exists("/run/systemd/system") {
-		e.fail("agent", "install Nomad "+nomadNewest+" and start its agent as a client; NOMAD_ADDR names one that listens elsewhere", "no Nomad agent: %v", err)
+	client := nomadclient.Find(e.sys.Root)
+	name := client.Unit
+	hasUnit := e.sys.exists("/usr/lib/systemd/system/nomad.service") || e.sys.exists(client.UnitFile())
+	if !hasUnit || !e.sys.exists("/run/systemd/system") {
+		switch program := e.findNomad(); {
+		case !errors.Is(err, syscall.ECONNREFUSED):
+			e.fail("agent", "try again in 30 seconds, then read the agent's log"+elsewhere, "the Nomad agent is still starting, or doesn't answer: %v", err)
+		case program != "":
+			e.fail("agent", "run joule join, or start the Nomad client"+elsewhere, "no Nomad agent answers, though %s is installed: %v", program, err)
+		default:
+			e.fail("agent", "install Nomad "+nomadNewest+" and start its agent as a client; NOMAD_ADDR names one that listens elsewhere", "no Nomad agent, and no nomad on PATH: %v", err)
+		}
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.opt.Timeout) // an agent that hangs has used up ctx
-	defer cancel()
-	unit := e.sys.Unit(ctx, "nomad.service")
+	unit := e.sys.Unit(ctx, name+".service")
 	last := lastError(unit.Log)
 	if last != "" {
 		last = "; its last error: " + last
 	}
 	switch state, sub, _ := strings.Cut(unit.State, "/"); {
 	case state == "failed", strings.HasPrefix(sub, "auto-restart"):
-		e.fail("agent", "correct what journalctl -u nomad names, then systemctl restart nomad", "the Nomad client has failed%s", last)
+		e.fail("agent", "correct what journalctl -u "+name+" names, then systemctl restart "+name, "the Nomad client has failed%s", last)
 	case state == "active", state == "activating":
-		e.fail("agent", "try again in 30 seconds, then see journalctl -u nomad"+elsewhere, "the Nomad client is still starting, or doesn't answer: %v%s", err, last)
+		e.fail("agent", "try again in 30 seconds, then see journalctl -u "+name+elsewhere, "the Nomad client is still starting, or doesn't answer: %v%s", err, last)
 	default:
-		e.fail("agent", "systemctl enable --now nomad"+elsewhere, "no Nomad agent: %v", err)
+		e.fail("agent", "systemctl enable --now "+name+elsewhere, "the service %s is installed, but doesn't run: %v", name, err)
 	}
+}
+
+// findNomad returns the path of Nomad's program, or "".
+func (e *examination) findNomad() string {
+	for _, dir := range append(filepath.SplitList(os.Getenv("PATH")), "/usr/lib/joule") {
+		path := filepath.Join(dir, "nomad")
+		if info, err := e.sys.stat(path); err == nil && info.Mode().IsRegular() {
+			return path
+		}
+	}
+	return ""
 }
 
 // Nomad prefixes console messages with "==>", errors and progress alike, and log lines with
 // a level.
 var (
-	nomadError    = regexp.MustCompile(`^==> |\[ERROR\]|^panic: `)
+	nomadError    = regexp.MustCompile(`^==> |\[ERROR\]|^panic: |^joule: error: `)
 	nomadProgress = regexp.MustCompile(`^==> (WARNING|Loaded |No configuration|Starting |Nomad agent |Caught |Gracefully |Newer |Reloading )`)
 )
 
