@@ -143,6 +143,10 @@ test-debs: build $(TOOLS)/nomad $(TOOLS)/gotest $(ROOTS)/bookworm
 test-hostile: test-debs ## run hostile jobs on hosts that have joined, with the packaged Nomad and a current one; needs root and what test-full installs
 	$(GOTEST) -count=1 -timeout 20m -run TestHostileJobs ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
 
+.PHONY: test-existing-nomad
+test-existing-nomad: test-debs build/nomad-current/bin/nomad ## add Joule to a Nomad that runs jobs, as the manual says; needs root and what test-full installs
+	$(GOTEST) -count=1 -timeout 20m -run TestExistingNomad ./tools/freshmachine $(ARGS) -args -roots $(abspath $(ROOTS)) -version $(VERSION)
+
 .PHONY: test-bare
 test-bare: ## run the README's two commands in a fresh clone, on a bare Debian 12 with Go, gcc and make (CACHES=1 lends it Go's caches); needs root
 	@$(call need,debootstrap,debootstrap)

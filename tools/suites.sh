@@ -33,6 +33,9 @@ its_stories TestTortureFailover TestDemoCapacity
 suite guest 270 driver/{cgroup,container,doctor,join,procevent,shim} tools/{freshmachine,nfpm,vm}
 its_tests tools/freshmachine TestHostWithCgroupsV2
 
+suite existing-nomad 130 driver/{doctor,join,internal/nomadclient,internal/nomadguard} tools/{freshmachine,nfpm,runc} docs/guides/supplier/manual-install.md
+its_tests tools/freshmachine TestExistingNomad
+
 suite container 130 cli/{demo,devcluster} tools/{testneeds,preflight.sh,unprivileged.sh}
 
 suite cashier 80 settlement/cashier tools/{cashiertorture,geth,stripemock}

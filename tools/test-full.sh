@@ -177,7 +177,10 @@ part_race() {
 }
 
 part_hostile() { step '5 minutes' test-hostile; }
-part_guest() { if has_turn guest; then step '5 minutes' test-guest; fi; }
+part_guest() {
+	if has_turn guest; then step '5 minutes' test-guest; fi
+	if has_turn existing-nomad; then step '2 minutes' test-existing-nomad; fi
+}
 part_container() { # .ci/run has the ordinary user
 	if has_turn container; then step '3 minutes' test-unprivileged WHO=container RESULTS="$repeats"; fi
 }

@@ -93,6 +93,8 @@ func TestManualCommands(t *testing.T) {
 	env, dir := append(env, buildahStorage(t)), t.TempDir()
 	// What belongs to the machine is below the test's directory.
 	here := strings.NewReplacer(append(ports, "/etc/joule", dir, "/var/lib/joule", filepath.Join(dir, "var"))...)
+	// A supplier gets this file from the operator.
+	prints(t, env, t.TempDir(), "joule tls ca create && cp joule-ca.pem "+filepath.Join(dir, "ca.pem"), "")
 	pages := []string{
 		"docs/start/customer.md",
 		"docs/guides/customer/jobs.md",
