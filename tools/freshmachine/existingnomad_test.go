@@ -25,9 +25,12 @@ func TestExistingNomad(t *testing.T) {
 
 	joinBeside(server, host)
 	shop.isManaged("joule join")
+	host.run(`printf 'sell {\n bandwidth = "50Mbit"\n}\n' >>/etc/joule/hostd.hcl; joule join`, "")
+	host.await("iptables -t mangle -S JOULE-LIMIT", "-i joule ") // and not the bridge of the owner's jobs
 	tasksIgnoreTheUmask(server, host)
 	host.run("dpkg -i ./joule-*.deb", "")
 	host.await("joule doctor", "this host is ready")
+	host.await(`ls -l /proc/*/exe 2>/dev/null | grep -E 'joule.*deleted' || echo replaced`, "^replaced")
 	shop.isManaged("an upgrade")
 	host.run("joule leave --yes --deadline 5s; ! ls /etc/systemd/system/joule-nomad*", "has left")
 	shop.isManaged("joule leave")
