@@ -21,7 +21,7 @@ func (t *task) markCollected() {
 		return
 	}
 	if err := os.WriteFile(filepath.Join(t.dir, collectedFile), nil, 0o600); err != nil {
-		t.log.Error("that Nomad knows the task can't be stored", "error", err)
+		t.log.Error("can't record that Nomad has the task's handle", "error", err)
 	}
 }
 

@@ -39,6 +39,7 @@ var handle = func() *codec.MsgpackHandle {
 type allocation struct {
 	ID, Namespace, JobID, TaskGroup string
 	DesiredStatus                   string
+	AllocModifyIndex                uint64
 	CreateTime                      int64
 	Job                             struct {
 		Type       string

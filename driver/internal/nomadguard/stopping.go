@@ -6,10 +6,13 @@ import (
 	"go.etcd.io/bbolt"
 )
 
+// repeatedIndex marks an allocation whose stop hasn't arrived again yet. It is below every real index, so the client fetches the allocation.
+const repeatedIndex = 1
+
 // repeatStop lets the next client learn of an allocation's stop again, if a poststop task has yet to finish.
 // A client doesn't set up an allocation that it restores as stopped. That task would get no network, and Nomad 1.6 would fail it.
 func repeatStop(b *bbolt.Bucket, a *allocation) error {
-	isStopping := a.DesiredStatus == "stop" || a.DesiredStatus == "evict"
+	isStopping := a.DesiredStatus == "stop" || a.DesiredStatus == "evict" || a.AllocModifyIndex == repeatedIndex
 	if !isStopping || !a.awaitsPoststop {
 		return nil
 	}
@@ -24,7 +27,7 @@ func repeatStop(b *bbolt.Bucket, a *allocation) error {
 	return edit(b, allocKey, func(record map[string]any) {
 		alloc := fieldsOf(record["Alloc"])
 		alloc["DesiredStatus"] = "run"
-		alloc["AllocModifyIndex"] = 1 // the client fetches what has a higher index at the servers
+		alloc["AllocModifyIndex"] = repeatedIndex
 		delayRestarts(fieldsOf(alloc["Job"]))
 	})
 }

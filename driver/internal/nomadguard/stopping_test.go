@@ -22,6 +22,7 @@ func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 		{"stop", "pending", "pending", "Received", "run", "dead"},
 		{"stop", "running", "dead", "Started,Killing,Terminated", "run", "dead"},
 		{"stop", "dead", "running", "Started,Killing", "stop", "running"},
+		{"repeated", "pending", "pending", "Started,Killing,Terminated,Restarting", "run", "dead"},
 		{"run", "pending", "pending", "Received", "run", "pending"},
 	} {
 		d := dirs{state: t.TempDir()}
@@ -33,6 +34,9 @@ func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 		withAllocation(t, d, func(b *bbolt.Bucket) error {
 			a := testkit.Must(readAllocation(b))
 			a.DesiredStatus = c.desired
+			if c.desired == "repeated" { // the client has ended again before the stop came
+				a.DesiredStatus, a.AllocModifyIndex = "run", repeatedIndex
+			}
 			a.Job.TaskGroups[0].Tasks = append(a.tasks(), task{Name: "after", Lifecycle: &lifecycle{Hook: poststopHook}})
 			after := testkit.Must(b.CreateBucket(taskBucket("after")))
 			testkit.NoError(t, edit(b, allocKey, func(fields map[string]any) { fields["Alloc"] = a }),
