@@ -133,7 +133,7 @@ func usesItsSocket(t *testing.T, f *fixture) {
 	_, _, stopErr := client.Jobs().Deregister("shop", false, nil)
 	_, _, dispatchErr := client.Jobs().Dispatch("shop", nil, nil, "", nil)
 	for _, err := range []error{putErr, stopErr, dispatchErr} {
-		if text := fmt.Sprint(err); !strings.Contains(text, "403") || !strings.Contains(text, "api.sock only reads") {
+		if text := fmt.Sprint(err); !strings.Contains(text, "403") || !strings.Contains(text, "through secrets/api.sock") {
 			t.Errorf("a write through secrets/api.sock: got %v, want a refusal", err)
 		}
 	}

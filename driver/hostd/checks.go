@@ -36,37 +36,26 @@ func (c checkedTasks) Env(alloc string) map[string]string {
 
 func (c checkedTasks) Dial(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error) {
 	var networks []hostapi.StartRequest // of the tasks that have one
+	ownKernel := false
 	for _, t := range c.running(alloc) {
 		req := t.record().Request
 		if t.isFrozen() {
 			return nil, fmt.Errorf("a frozen standby %w", nomadlink.ErrNotAsked) // its pool's readiness counts instead
 		}
-		if oci.NewRunc(t.process().Spec().Runtime, "").OwnKernel() {
-			return nil, connectOnly(ctx, published)
-		}
 		if req.NetworkPath != "" || req.NetworkHost {
 			networks = append(networks, req)
+			ownKernel = ownKernel || oci.NewRunc(t.process().Spec().Runtime, "").OwnKernel()
 		}
 	}
 	if len(networks) == 0 {
 		return nil, errors.New("no task with a network runs")
 	}
-	return dialPort(ctx, &networks[0], published)
-}
-
-// connectOnly does what Nomad's own TCP check does. gVisor has a network stack of its own, which hostd can't enter.
-func connectOnly(ctx context.Context, published netip.AddrPort) error {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", published.String())
-	if err != nil {
-		return err
-	}
-	_ = conn.Close() // nothing was sent
-	return fmt.Errorf("a task of gVisor %w", nomadlink.ErrNotAsked)
+	return dialPort(ctx, &networks[0], published, ownKernel)
 }
 
 // dialPort connects to a published port from within a task's network. In a group's network it uses the group's
 // address, since a server that listens only on the loopback is of no use to its users.
-func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.AddrPort) (conn net.Conn, _ error) {
+func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.AddrPort, ownKernel bool) (conn net.Conn, _ error) {
 	var dialer net.Dialer
 	if req.NetworkPath == "" { // the task shares the host's network
 		return dialer.DialContext(ctx, "tcp", published.String())
@@ -74,6 +63,9 @@ func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.Ad
 	i := slices.IndexFunc(req.Ports, func(port hostapi.Port) bool { return port.Host == int(published.Port()) })
 	if i < 0 {
 		return nil, fmt.Errorf("the group doesn't publish port %d", published.Port())
+	}
+	if ownKernel { // gVisor has a network stack of its own, which hostd can't enter
+		return dialer.DialContext(ctx, "tcp", published.String())
 	}
 	port := published.Port()
 	if to := req.Ports[i].To; to > 0 {

@@ -37,7 +37,7 @@ func TestAChecksConnectionStaysInItsGroup(t *testing.T) {
 		"10.77.0.1:20002": "connection refused", // it listens only on the loopback
 		"10.77.0.1:80":    "doesn't publish port 80",
 	} {
-		conn, err := dialPort(t.Context(), req, netip.MustParseAddrPort(published))
+		conn, err := dialPort(t.Context(), req, netip.MustParseAddrPort(published), false)
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = nettest.ServerName(conn)
@@ -47,6 +47,18 @@ func TestAChecksConnectionStaysInItsGroup(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", published, got, want)
 		}
 	}
+}
+
+func TestACheckOfGVisorGoesToThePublishedPort(t *testing.T) {
+	listener := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	defer func() { _ = listener.Close() }()
+	published := netip.MustParseAddrPort(listener.Addr().String())
+	req := &hostapi.StartRequest{NetworkPath: "/not/entered"}
+	if _, err := dialPort(t.Context(), req, published, true); err == nil {
+		t.Error("a check has reached a port that isn't the group's")
+	}
+	req.Ports = []hostapi.Port{{Host: int(published.Port()), To: 80}}
+	testkit.NoError(t, testkit.Must(dialPort(t.Context(), req, published, true)).Close())
 }
 
 func TestChecksOfTasksThatCannotBeAsked(t *testing.T) {

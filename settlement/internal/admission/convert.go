@@ -3,6 +3,7 @@ package admission
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -102,7 +103,14 @@ func (c *conversion) checkDockerConfig(prefix string, task *api.Task) error {
 		Mount   []struct{ Type, Source string }
 		Mounts  []struct{ Type, Source string }
 	}
-	if err := decodeConfig(task.Config, &keys); err != nil {
+	config := maps.Clone(task.Config)
+	if !isForeign(task) { // only its host can fill in the variables
+		maps.DeleteFunc(config, func(_ string, v any) bool {
+			text, _ := v.(string)
+			return strings.Contains(text, "${")
+		})
+	}
+	if err := decodeConfig(config, &keys); err != nil {
 		return err
 	}
 	if err := dockerkeys.Check(&keys.OtherKeys); err != nil {

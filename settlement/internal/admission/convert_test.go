@@ -53,7 +53,7 @@ func TestDockerJobsAreConverted(t *testing.T) {
 				{"Type":"HTTP","Path":"/up","PortLabel":"80","AddressMode":"driver","TaskName":"app","Header":{"Host":["a"]},"TLSServerName":"a"},
 				{"Type":"grpc","PortLabel":"http"}]}],` + docker,
 			httpPort + `"Services":[{"Name":"s","Provider":"nomad","OnUpdate":"require_healthy","CheckRestart":{"Limit":3},"Checks":[
-				{"Type":"tcp","Path":"/up","PortLabel":"http","Header":{"Host":["a"],"Joule-Check":["http"]}},
+				{"Type":"tcp","Path":"/up","PortLabel":"http","TaskName":"app","Header":{"Host":["a"],"Joule-Check":["http"]}},
 				{"Type":"tcp","PortLabel":"http"}]}],` + joule,
 			"driver on_update check_restart.ignore_warnings check check check",
 		},
@@ -120,7 +120,8 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			if group := want.TaskGroups[0]; len(group.Networks) > 0 && group.Networks[0].Mode == "bridge" {
 				group.Constrain(api.NewConstraint("${attr.plugins.cni.version.bridge}", "is_set", ""))
 			}
-			if diff := cmp.Diff(want, renamed); diff != "" && name != "no network" {
+			keepsItsMeaning := name == "no network" || name == "host mode" // see TestJouleJobsKeepTheirMeaning
+			if diff := cmp.Diff(want, renamed); diff != "" && !keepsItsMeaning {
 				t.Errorf("with our driver's name (-want +got):\n%s", diff)
 			}
 		})
@@ -173,6 +174,22 @@ func TestHostResourcesStayWhereTheyAreAllowed(t *testing.T) {
 	}
 }
 
+// Release 0.7 refused these groups if they named Joule's driver, so they have no meaning to keep.
+func TestGroupsForConsulOrWithStaticPortsGetABridge(t *testing.T) {
+	const port = `"Networks":[{"Mode":"host","DynamicPorts":[{"Label":"http"}]}],`
+	for _, group := range []string{
+		port + `"Services":[{"Name":"web","Provider":"consul","PortLabel":"http"}],`,
+		port + `"Services":[{"Name":"web","Provider":"nomad","PortLabel":"http","Checks":[{"Type":"http","TLSSkipVerify":true}]}],`,
+		`"Networks":[{"ReservedPorts":[{"Label":"http","Value":80}]}],`,
+	} {
+		job := jobWithGroup(t, group+tasksWith("joule", `"args":["${NOMAD_ADDR_http}"]`, ""))
+		_, err := Convert(job, DefaultPolicy())
+		if got := job.TaskGroups[0].Networks[0].Mode; got != "bridge" || err != nil {
+			t.Errorf("%s: got the mode %q, and %v", group, got, err)
+		}
+	}
+}
+
 func TestJouleJobsKeepTheirMeaning(t *testing.T) {
 	const mapped = `"Networks":[{"DynamicPorts":[{"Label":"http","To":80}]}],`
 	const twoTasks = `"Tasks":[{"Name":"a","Driver":"joule","Config":{"ports":["http"]}},{"Name":"b","Driver":"joule","Config":{"ports":["http"]}}]`
@@ -180,10 +197,16 @@ func TestJouleJobsKeepTheirMeaning(t *testing.T) {
 		group  string
 		policy Policy
 	}{
-		"only a loopback":           {tasksWith("joule", "", ""), DefaultPolicy()},
-		"a port on a shared host":   {`"Networks":[{"DynamicPorts":[{"Label":"http"}]}],` + tasksWith("joule", "", ""), DefaultPolicy()},
-		"a host that is for rent":   {mapped + tasksWith("joule", "", ""), Policy{AllowHostResources: true}},
-		"a supplier's allowed path": {tasksWith("joule", `"volumes":["/srv/media:/media"]`, ""), DefaultPolicy()},
+		"only a loopback":             {tasksWith("joule", "", ""), DefaultPolicy()},
+		"a port on a shared host":     {`"Networks":[{"DynamicPorts":[{"Label":"http"}]}],` + tasksWith("joule", "", ""), DefaultPolicy()},
+		"the host's network by name":  {`"Networks":[{"Mode":"host","DynamicPorts":[{"Label":"http"}]}],` + tasksWith("joule", `"ports":["http"]`, ""), DefaultPolicy()},
+		"it binds the host's address": {mapped + tasksWith("joule", `"args":["${NOMAD_ADDR_http}"]`, ""), DefaultPolicy()},
+		"the host's port in env":      {mapped + tasksWith("joule", "", `,"Env":{"PORT":"${NOMAD_HOST_PORT_http}"}`), DefaultPolicy()},
+		"the host's IP in a template": {mapped + tasksWith("joule", "", `,"Templates":[{"EmbeddedTmpl":"{{env \"NOMAD_IP_http\"}}"}]`), DefaultPolicy()},
+		"it asks for a shared host":   {mapped + `"Constraints":[{"LTarget":"` + hostNetworkAttribute + `","Operand":"=","RTarget":"true"}],` + tasksWith("joule", "", ""), DefaultPolicy()},
+		"variables in Docker's keys":  {tasksWith("joule", `"privileged":"${NOMAD_META_p}","ipc_mode":"${NOMAD_META_i}"`, ""), DefaultPolicy()},
+		"a host that is for rent":     {mapped + tasksWith("joule", "", ""), Policy{AllowHostResources: true}},
+		"a supplier's allowed path":   {tasksWith("joule", `"volumes":["/srv/media:/media"]`, ""), DefaultPolicy()},
 		"two tasks name one port": {`"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http","To":80}]}],
 			"Constraints":[{"LTarget":"` + bridgePlugin + `","Operand":"is_set"}],` + twoTasks, DefaultPolicy()},
 	} {

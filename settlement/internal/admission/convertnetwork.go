@@ -2,11 +2,11 @@ package admission
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -25,14 +25,14 @@ var knownMode = regexp.MustCompile(`^(|none|bridge|default|private|slirp4netns|p
 const bridgePlugin = "${attr.plugins.cni.version.bridge}"
 
 // convertNetwork gives a group a bridge network. Docker gives one to each container, but without it Joule's tasks have only a loopback.
-// A job that names Joule's driver may rely on that, so its group gets a bridge only to publish ports.
+// A job that names Joule's driver may rely on that, so its group gets a bridge only if it needs one.
 func (c *conversion) convertNetwork(tasks []*api.Task) error {
 	if slices.Contains(c.group.Networks, nil) {
 		return refuse("network", "must not be null")
 	}
 	foreign := slices.ContainsFunc(tasks, isForeign)
 	hadNetwork := hasOwnNetwork(c.group)
-	if !foreign && !hadNetwork && (c.policy.AllowHostResources || !publishesPorts(c.group)) {
+	if !foreign && !hadNetwork && (c.policy.AllowHostResources || !needsBridge(c.group)) {
 		return nil
 	}
 	if count := countPorts(c.group); count > portsMax {
@@ -100,28 +100,47 @@ func hasOwnNetwork(group *api.TaskGroup) bool {
 	return len(group.Networks) > 0 && group.Networks[0].Mode != "" && group.Networks[0].Mode != "host"
 }
 
-// publishesPorts reports whether a group declares a port in one of the ways that ask Docker to publish it, or has an HTTP check of one.
-func publishesPorts(group *api.TaskGroup) bool {
-	for _, network := range group.Networks {
-		if len(network.ReservedPorts) > 0 || slices.ContainsFunc(network.DynamicPorts, func(port api.Port) bool { return port.To != 0 }) {
-			return true
-		}
-	}
+// needsBridge reports whether a group of Joule's tasks, without a network of its own, was written for Docker's.
+// A group that release 0.7 accepted keeps the host's network if it shows that it means that one.
+func needsBridge(group *api.TaskGroup) bool {
 	services := slices.Clone(group.Services)
+	networks := slices.Clone(group.Networks)
+	publishes := false
 	for _, task := range group.Tasks {
-		networks := slices.DeleteFunc(slices.Clone(value(value(task).Resources).Networks), func(n *api.NetworkResource) bool { return n == nil })
+		own := slices.DeleteFunc(slices.Clone(value(value(task).Resources).Networks), func(n *api.NetworkResource) bool { return n == nil })
 		ports, _ := value(task).Config["ports"].([]any)
-		if len(ports) > 0 || value(task).Config["port_map"] != nil || len(portLabels(networks)) > 0 {
-			return true
-		}
+		publishes = publishes || len(ports) > 0 || value(task).Config["port_map"] != nil || len(portLabels(own)) > 0
+		networks = append(networks, own...)
 		services = append(services, value(task).Services...)
 	}
-	return len(portLabels(group.Networks)) > 0 && slices.ContainsFunc(services, hasHTTPCheck)
+	hasStaticPort := false
+	for _, network := range networks {
+		hasStaticPort = hasStaticPort || len(network.ReservedPorts) > 0
+		publishes = publishes || slices.ContainsFunc(network.DynamicPorts, func(port api.Port) bool { return port.To != 0 })
+	}
+	wasRefused := hasStaticPort || len(portLabels(networks)) > 0 && slices.ContainsFunc(services, isForConsul)
+	return wasRefused || publishes && !meansHostNetwork(group)
 }
 
-func hasHTTPCheck(service *api.Service) bool {
-	return slices.ContainsFunc(value(service).Checks, func(check api.ServiceCheck) bool { return strings.EqualFold(check.Type, "http") })
+func isForConsul(service *api.Service) bool {
+	return value(service).Provider == "consul" || slices.ContainsFunc(value(service).Checks, func(check api.ServiceCheck) bool { return check.Type != "tcp" })
 }
+
+// hostAddress matches the variables with a port's address on the host, to which a task in a bridge network can't bind.
+var hostAddress = regexp.MustCompile(`NOMAD_(ADDR|IP|HOST_ADDR|HOST_IP|HOST_PORT)_`)
+
+func meansHostNetwork(group *api.TaskGroup) bool {
+	if len(group.Networks) > 0 && group.Networks[0].Mode == "host" || requires(group, hostNetworkAttribute) {
+		return true
+	}
+	return slices.ContainsFunc(group.Tasks, func(task *api.Task) bool {
+		texts := fmt.Sprint(value(task).Config, value(task).Env)
+		return hostAddress.MatchString(texts) ||
+			slices.ContainsFunc(value(task).Templates, func(t *api.Template) bool { return hostAddress.MatchString(value(value(t).EmbeddedTmpl)) })
+	})
+}
+
+const hostNetworkAttribute = "${attr.driver.joule.host_network}"
 
 // portsMax bounds the work of converting a group.
 const portsMax = 1000

@@ -46,9 +46,6 @@ func (c *conversion) convertCheck(field string, service *api.Service, check *api
 	if kind == "http" || kind == "grpc" || kind == "tcp" {
 		converted.Type = "tcp"
 	}
-	if kind != "tcp" {
-		converted.TaskName = "" // Nomad 1.6 refuses it for a TCP check
-	}
 	if check.AddressMode == "driver" {
 		converted.AddressMode, converted.PortLabel = "", labelOfPort(c.group.Networks, check.PortLabel)
 	}
@@ -76,6 +73,7 @@ func (c *conversion) convertCheck(field string, service *api.Service, check *api
 		c.warn(field, "expose, tls_server_name and the counts of successes and failures were removed, since they need Consul")
 	}
 	check.Expose, check.TLSServerName = false, ""
+	check.TLSSkipVerify = false // hostd verifies no certificate, and Nomad 1.6 refuses the field
 	check.SuccessBeforePassing, check.FailuresBeforeCritical, check.FailuresBeforeWarning = 0, 0, 0
 	c.dropWarningStates(field+": ", &check.OnUpdate, check.CheckRestart)
 	return nil

@@ -68,7 +68,7 @@ func checkTaskNetwork(at *site, task *api.Task, hasPorts bool) error {
 	if implied {
 		at.warn("with ports but no bridge, the task runs only on hosts that share their network: to use any host, %s", remedy)
 	}
-	require(at.group, "${attr.driver.joule.host_network}")
+	require(at.group, hostNetworkAttribute)
 	return nil
 }
 

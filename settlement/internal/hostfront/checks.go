@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/joulecloud/joule/internal/confinement"
 	"github.com/joulecloud/joule/settlement/internal/admission"
@@ -58,8 +59,23 @@ func (l *Link) rewriteChecks(alloc object) error {
 		}
 		header[confinement.CheckHeader] = []any{cmp.Or(text(c.check["Method"]), http.MethodGet)}
 		c.check["Type"], c.check["Method"], c.check["Header"] = "http", http.MethodPost, header
+		outlastHostd(c.check)
 	}
 	return nil
+}
+
+// hostdAway is how long hostd may take to restart. Every HTTP check on its host fails meanwhile.
+const hostdAway = 5 * time.Second
+
+// outlastHostd raises a check's limit of failures, so that hostd's restart restarts no task. Nomad restarts a
+// task once its check has been failing for limit-1 intervals, and the next result may come an interval after hostd is back.
+func outlastHostd(check object) {
+	restart, interval := child(check["CheckRestart"]), index(check["Interval"])
+	if index(restart["Limit"]) == 0 || interval == 0 {
+		return
+	}
+	missed := (uint64(hostdAway) + interval - 1) / interval
+	restart["Limit"] = max(index(restart["Limit"]), missed+2)
 }
 
 func httpChecks(group object) (found []httpCheck) {

@@ -30,7 +30,7 @@ func testHTTPChecks(t *testing.T, c *cluster) {
 		task := api.NewTask("main", "docker").SetConfig("image", "web").SetConfig("network_mode", "none")
 		task.Services = []*api.Service{{Name: "web", PortLabel: "http", Checks: []api.ServiceCheck{
 			{Name: "up", Type: "http", Protocol: "https", Method: "HEAD", Header: map[string][]string{"host": {"a"}},
-				Path: "//192.0.2.1/../a b/${PAGE}", Interval: time.Second, Timeout: time.Second},
+				Path: "//192.0.2.1/../a b/${PAGE}", TLSSkipVerify: true, TaskName: "main", CheckRestart: &api.CheckRestart{Limit: 1}, Interval: time.Second, Timeout: time.Second},
 			{Name: "open", Type: "tcp", Path: "/", Interval: time.Second, Timeout: time.Second},
 		}}}
 		group := api.NewTaskGroup("web", 1).AddTask(task)
@@ -44,6 +44,9 @@ func testHTTPChecks(t *testing.T, c *cluster) {
 		service := testkit.Must(list(testkit.Must(list(groupOf(h.getAlloc(t, id))["Tasks"]))[0]["Services"]))[0]
 		checks := testkit.Must(list(service["Checks"]))
 		got := fmt.Sprintf("%s %s %s %s", checks[0]["Type"], checks[0]["Method"], checks[0]["Header"], checks[0]["Path"])
+		if limit := index(child(checks[0]["CheckRestart"])["Limit"]); (limit == 7) != (checks[0]["Type"] == "http") {
+			t.Errorf("hostd %s: got the limit %d, want one that outlasts hostd's restart if hostd runs the check", version, limit)
+		}
 		if !regexp.MustCompile(regexp.MustCompile("ALLOC").ReplaceAllString(want, id)).MatchString(got) || checks[1]["Type"] != "tcp" {
 			t.Errorf("hostd %s: got %s and a %s check, want %s and a tcp check", version, got, checks[1]["Type"], want)
 		}

@@ -204,7 +204,7 @@ func (l *Link) answer(name string, raw []byte) ([]byte, error) {
 	}
 	m, allowed := methods[name]
 	if !allowed {
-		return nil, denied("hosts may not call %.64q, so a task's secrets/api.sock only reads its variables and services. For other calls, use Joule's address and a Joule token", name)
+		return nil, denied("hosts may not call %.64q. If a task sent this through secrets/api.sock, use Joule's address and a Joule token", name)
 	}
 	var request object
 	if err := decode(raw, &request); err != nil || request == nil {
