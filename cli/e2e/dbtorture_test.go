@@ -237,6 +237,9 @@ func (r *torture) checkNoCopyWasStopped() {
 
 // loseAllCopies cuts the power of both hosts after another load, as soon as the archive has caught up.
 func (r *torture) loseAllCopies() {
+	// The loss is measured from pgbench's last saved commit. Right after a start, that one may be from before the stop.
+	r.soonSees("^t\n$", "db", "connect", tortured,
+		"select count(*) > 0 from pgbench_history where mtime::timestamptz between pg_postmaster_start_time() and now() - interval '6 s'")
 	r.sql(tortured, "create table second_load (like loaded); "+fillSQL("second_load", 40))
 	copies := r.status().Copies
 	r.awaitSaved()
