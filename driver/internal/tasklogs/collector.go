@@ -16,6 +16,8 @@ const (
 	returnWithin = 10 * time.Millisecond
 	// appendedMax is what one stream may append to its log file during one absence. It is Nomad's default max_file_size.
 	appendedMax = 10 << 20
+	// tailMax is how much of the output beyond that is held for the task's end, since it often explains a failure.
+	tailMax = 64 << 10
 )
 
 // collector writes to the FIFO of Nomad's log collector. A collector that has seen the end of an earlier
@@ -29,8 +31,8 @@ type collector struct {
 	unread   int       // what the FIFO holds, unless somebody has read since the last check
 	since    time.Time // of the last progress, or when the FIFO was last empty
 	absent   bool
-	appended int  // during this absence
-	ending   bool // the task has ended
+	appended int    // during this absence
+	tail     []byte // the last output beyond appendedMax
 }
 
 // write waits as long as the collector makes progress.
@@ -61,6 +63,7 @@ func (c *collector) check() time.Time {
 	unread := waitingBytes(c.fifo)
 	if unread < c.unread {
 		c.since, c.absent, c.appended = time.Now(), false, 0
+		c.trimTail(0) // the log has later output by now
 	}
 	if c.since.IsZero() { // the FIFO may hold an earlier start's output
 		c.since = time.Now()
@@ -76,26 +79,41 @@ func (c *collector) check() time.Time {
 	return time.Time{}
 }
 
-// takeOver moves the FIFO's content to the log file. The last output is kept beyond the limit, since it often explains a failure.
+// takeOver moves the FIFO's content to the log file, or beyond the limit to the tail.
 func (c *collector) takeOver() {
 	output := readWaiting(c.fifo)
 	c.unread, c.absent = 0, true
-	kept := 0
-	if c.ending || c.appended+len(output) <= appendedMax {
-		kept = c.file.append(output)
-	}
 	c.appended += len(output)
-	if kept < len(output) {
-		c.drop(len(output) - kept)
+	if c.appended <= appendedMax {
+		c.appendToFile(output)
+		return
+	}
+	c.tail = append(c.tail, output...)
+	c.trimTail(tailMax)
+}
+
+func (c *collector) trimTail(keep int) {
+	if excess := len(c.tail) - keep; excess > 0 {
+		c.drop(excess)
+		c.tail = c.tail[excess:]
+	}
+}
+
+func (c *collector) appendToFile(output []byte) {
+	if len(output) == 0 {
+		return
+	}
+	if written := c.file.append(output); written < len(output) {
+		c.drop(len(output) - written)
 	}
 }
 
 // finish writes the last output, and waits until the FIFO is empty. Closing it earlier would lose its content.
 func (c *collector) finish(output []byte) {
-	c.ending = true
 	c.write(output)
 	for !c.check().IsZero() {
 		machine.Sleep(context.Background(), time.Millisecond)
 	}
+	c.appendToFile(c.tail)
 	_ = c.fifo.Close() // it has no buffer
 }

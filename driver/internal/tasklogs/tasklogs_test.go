@@ -124,9 +124,10 @@ func TestN2_WhatExceedsTheLimitIsCountedAndTheEndIsKept(t *testing.T) {
 	r := newRig(t, brief)
 	output := lines(appendedMax + 2<<20)
 	testkit.Must(r.task.Write(output))
+	time.Sleep(20 * returnWithin) // the task ends some time after its last line
 	r.logs.Close()
 	log, dropped := r.logged(), int(Dropped(r.dir))
-	if len(log) > appendedMax+256<<10 || len(log)+dropped != len(output) {
+	if len(log) > appendedMax+tailMax || len(log)+dropped != len(output) {
 		t.Errorf("logged %d and dropped %d of %d bytes", len(log), dropped, len(output))
 	}
 	if !bytes.HasPrefix(log, output[:appendedMax-64<<10]) || !bytes.HasSuffix(log, output[len(output)-16:]) {
@@ -136,12 +137,12 @@ func TestN2_WhatExceedsTheLimitIsCountedAndTheEndIsKept(t *testing.T) {
 
 func TestANewCollectorRenewsTheLimit(t *testing.T) {
 	r := newRig(t, brief)
-	c := &collector{fifo: testkit.Must(OpenFIFO(r.dir, r.fifo)), absent: true, appended: appendedMax}
+	c := &collector{fifo: testkit.Must(OpenFIFO(r.dir, r.fifo)), absent: true, appended: appendedMax, tail: lines(160), drop: r.logs.drop}
 	defer func() { _ = c.fifo.Close() }()
 	c.write([]byte("read at once"))
 	readWaiting(c.fifo)
 	c.check()
-	if c.absent || c.appended != 0 {
+	if c.absent || c.appended != 0 || len(c.tail) > 0 || Dropped(r.dir) != 160 {
 		t.Errorf("got %+v, want a collector that is back", c)
 	}
 	r.logs.Close()
