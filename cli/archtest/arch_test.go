@@ -243,7 +243,7 @@ var table = map[string]rule{
 	"driver/internal/tasklogs":   {ours: []string{"driver/machine", "driver/nofollow"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/internal/transfer":   {ours: []string{apis[0], "driver/internal/rangecache", "driver/batchinit", "driver/dirstream", "driver/machine", "driver/statefile", "internal/bucket", "internal/presigned", "internal/volume/remote"}, theirs: []string{"google.golang.org/protobuf"}},
 	"driver/internal/nomadlink":  {ours: []string{"driver/machine", "driver/session"}},
-	"driver/internal/nomadguard": {ours: []string{"driver/diskuse", "driver/machine", "driver/nofollow", "driver/oci", "driver/unmount", "internal/templatecost"},
+	"driver/internal/nomadguard": {ours: []string{"driver/diskuse", "driver/internal/cni", "driver/machine", "driver/nofollow", "driver/oci", "driver/unmount", "internal/templatecost"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/hcl", "github.com/prometheus/procfs", "go.etcd.io/bbolt", "golang.org/x/sys/unix"}},
 	"driver/hostcall":             {ours: append([]string{"settlement/client", "settlement/wire"}, apis...)},
 	"driver/join/invitation":      {ours: []string{"settlement/textfile"}},

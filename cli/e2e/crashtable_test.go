@@ -37,6 +37,7 @@ var (
 		"server":    (*crashCell).killServer,
 	}
 	moments = map[string]func(*crashCell){
+		"network":  (*crashCell).atNetwork,
 		"pull":     (*crashCell).atPull,
 		"lease":    (*crashCell).atLease,
 		"start":    (*crashCell).atStart,
@@ -48,7 +49,7 @@ var (
 )
 
 // Each cell kills one process at one moment of a job's life, and then checks the same four things: each command
-// has run once, its output is whole, its bill equals its clock, and no process or lease is left.
+// has run once, its output is whole, its bill equals its clock, and no process, lease or network is left.
 // JOULE_TEST_LONG=1 runs all cells, and otherwise the seed chooses some.
 //
 // The test runs alone, for the reasons of TestCurrentNomadBehindTheFront.
@@ -74,10 +75,11 @@ func TestCrashTable(t *testing.T) {
 // chooseCells always includes the cell in which a command once ran twice.
 func chooseCells(random *rand.Rand) []string {
 	const always = "client at pull"
+	const impossible = "collector at network" // a collector starts with its task
 	var others []string
 	for victim := range victims {
 		for moment := range moments {
-			if name := victim + " at " + moment; name != always {
+			if name := victim + " at " + moment; name != always && name != impossible {
 				others = append(others, name)
 			}
 		}
@@ -119,6 +121,7 @@ func startCrashTable(t *testing.T, version string) *crashTable {
 	f.observer = testkit.Must(outside.Start())
 	f.registry.Close()
 	f.registry = httptest.NewServer(table.holding(f.registry.Config.Handler))
+	f.network.plugins = holdingPlugins(t, f.network.plugins)
 	hosts := withBasePrice(devcluster.TwoHosts()[:1])
 	hosts[0].ClientExtra = f.network.client()
 	f.startCluster(t, devcluster.Config{Hosts: hosts})
@@ -140,6 +143,20 @@ func (table *crashTable) holding(registry http.Handler) http.Handler {
 		}
 		registry.ServeHTTP(w, r)
 	})
+}
+
+// holdingPlugins returns a copy of CNI's plugins in which the last one waits while a file "hold" lies beside it.
+func holdingPlugins(t *testing.T, installed string) string {
+	dir := t.TempDir()
+	for _, name := range []string{"bridge", "firewall", "host-local", "loopback"} {
+		succeed(t, os.Symlink(filepath.Join(installed, name), filepath.Join(dir, name)))
+	}
+	script := fmt.Sprintf(`#!/bin/sh
+while [ "$CNI_COMMAND" = ADD ] && [ -e %[1]s/hold ]; do echo held >%[1]s/hold.$CNI_CONTAINERID; sleep 0.05; done
+kill -0 $PPID && exec %[2]s/portmap
+`, dir, installed)
+	succeed(t, os.WriteFile(filepath.Join(dir, "portmap"), []byte(script), 0o755))
+	return dir
 }
 
 // crashScript is the command of each task. Both halves of its output are larger than a pipe.
@@ -168,10 +185,15 @@ type crashCell struct {
 
 // submit returns once the prestart task waits. mainConfig adds to the main task's.
 func (c *crashCell) submit(kind string, mainConfig map[string]any) {
+	c.place(kind, mainConfig)
+	c.awaitState("before", "running")
+}
+
+func (c *crashCell) place(kind string, mainConfig map[string]any) {
 	config := func() map[string]any { return map[string]any{"image": c.image, "args": []string{"-c", crashScript}} }
 	c.job, c.alloc = c.fixture.submit(c.t, task{kind: kind, mutate: func(j *api.Job) {
 		group := j.TaskGroups[0]
-		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+		group.Networks = []*api.NetworkResource{{Mode: "bridge", DynamicPorts: []api.Port{{Label: "web", To: 80}}}}
 		group.EphemeralDisk.SizeMB = new(30)
 		main := group.Tasks[0]
 		main.KillTimeout = new(nomadWait / 3)
@@ -185,7 +207,32 @@ func (c *crashCell) submit(kind string, mainConfig map[string]any) {
 			main.Config[key] = value
 		}
 	}})
+}
+
+func (c *crashCell) atNetwork() {
+	hold := filepath.Join(c.network.plugins, "hold")
+	testkit.WriteFile(c.t, hold, "")
+	release := func() { _ = os.Remove(hold) }
+	defer release()
+	c.place("batch", nil)
+	c.await("half of the network", func() bool { return exists(hold + "." + c.alloc) })
+	c.victim(c)
+	release()
 	c.awaitState("before", "running")
+	if rules := c.firewall(); strings.Count(rules, "-A CNI-HOSTPORT-DNAT") != 2 || strings.Count(rules, "-A POSTROUTING") != 1 {
+		c.t.Errorf("got the rules %s, want one network's, with a port for TCP and UDP", rules)
+	}
+	c.let("before", "main", "after")
+}
+
+// firewall returns the host's rules that name the allocation.
+func (c *crashCell) firewall() (rules string) {
+	for line := range strings.Lines(string(testkit.Must(exec.Command("iptables-save").Output()))) {
+		if strings.Contains(line, c.alloc) {
+			rules += line
+		}
+	}
+	return rules
 }
 
 func (c *crashCell) atPull() {
@@ -327,6 +374,7 @@ func (c *crashCell) check() {
 	if a.ClientStatus != api.AllocClientStatusComplete {
 		c.t.Errorf("the allocation is %s: %s", a.ClientStatus, taskEvents(a))
 	}
+	c.await("removed network", func() bool { return c.firewall() == "" && !exists("/var/run/netns/"+c.alloc) })
 	eventually(c.t, nomadWait, "closed leases", func() error {
 		leases := c.leases(c.t, c.alloc)
 		for _, l := range leases {

@@ -2,6 +2,8 @@ package netwatch
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"slices"
 )
@@ -56,6 +58,9 @@ func (w *Watcher) compare(now *ruleset, f family, groups []*group) (missing []ru
 	for _, g := range groups {
 		if len(g.tasks) == 0 {
 			continue // it has just ended, and it may be CNI that removed its rules
+		}
+		if _, err := os.Stat(g.path); errors.Is(err, fs.ErrNotExist) {
+			continue // the guard has failed its allocation, and released its network
 		}
 		for _, addr := range g.addrsOf(f) {
 			if g.Rules[addr] == nil {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -64,6 +65,25 @@ func TestRealFirewallReload(t *testing.T) {
 	r.start("new", 5)
 	mended()
 	r.net.ExpectServer("outside", "198.51.100.1:25005", "new")
+}
+
+// The guard releases the network of an allocation that it has failed, whose tasks still run.
+func TestRealReleasedNetworkIsNotRestored(t *testing.T) {
+	if !nettest.Isolate(t) {
+		return
+	}
+	r := newRig(t)
+	r.wire()
+	task := r.start("a", 2)
+	path := filepath.Join(t.TempDir(), "a")
+	r.must(os.Symlink(task.Network, path))
+	task.Network = path
+	r.restart(task)
+	r.rounds(1, "")
+	r.must(os.Remove(path))
+	r.sh("iptables -t nat -F CNI-HOSTPORT-DNAT")
+	r.rounds(1, "")
+	r.sh("if iptables -t nat -S CNI-HOSTPORT-DNAT | grep 25002; then exit 1; fi")
 }
 
 func TestRealCutOffTaskIsStopped(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package cni finds the plugins with which Nomad makes a group's bridge network.
+// Package cni finds the plugins with which Nomad makes a group's bridge network, and releases a network that Nomad has left.
 package cni
 
 import (

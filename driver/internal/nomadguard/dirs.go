@@ -11,8 +11,11 @@ import (
 	"github.com/hashicorp/hcl"
 )
 
-// dirs are where a Nomad client keeps its allocations and its own state. They have no links in their paths.
-type dirs struct{ alloc, state string }
+// dirs are where a Nomad client keeps its things.
+type dirs struct {
+	alloc, state string // they have no links in their paths
+	cniPath      string // a list of directories with CNI's plugins
+}
 
 // dirSettings are the settings that decide a client's dirs. Nomad's agent reads version 1 of HCL, and JSON.
 type dirSettings struct {
@@ -20,6 +23,7 @@ type dirSettings struct {
 	Client  struct {
 		AllocDir string `hcl:"alloc_dir"`
 		StateDir string `hcl:"state_dir"`
+		CNIPath  string `hcl:"cni_path"`
 	} `hcl:"client"`
 }
 
@@ -28,6 +32,7 @@ func (s *dirSettings) override(later dirSettings) {
 	s.DataDir = cmp.Or(later.DataDir, s.DataDir)
 	s.Client.AllocDir = cmp.Or(later.Client.AllocDir, s.Client.AllocDir)
 	s.Client.StateDir = cmp.Or(later.Client.StateDir, s.Client.StateDir)
+	s.Client.CNIPath = cmp.Or(later.Client.CNIPath, s.Client.CNIPath)
 }
 
 // findDirs reads the arguments of `nomad agent` and their files as Nomad does, and creates the directories.
@@ -57,7 +62,7 @@ func findDirs(args []string) (dirs, error) {
 	}
 	alloc, allocErr := makeDir(cmp.Or(settings.Client.AllocDir, filepath.Join(settings.DataDir, "alloc")), 0o711)
 	state, stateErr := makeDir(cmp.Or(settings.Client.StateDir, filepath.Join(settings.DataDir, "client")), 0o700)
-	return dirs{alloc: alloc, state: state}, errors.Join(allocErr, stateErr)
+	return dirs{alloc: alloc, state: state, cniPath: cmp.Or(settings.Client.CNIPath, "/opt/cni/bin")}, errors.Join(allocErr, stateErr)
 }
 
 // read takes the settings from a file, or from a directory's files in the order of their names.

@@ -3,14 +3,14 @@ package nomadguard
 import (
 	"cmp"
 	"errors"
-	"io/fs"
 	"net"
+	"net/netip"
 	"os"
-	"path/filepath"
 
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"github.com/joulecloud/joule/driver/internal/cni"
 	"github.com/joulecloud/joule/driver/oci"
 )
 
@@ -22,25 +22,46 @@ var networkStatusKey = []byte("network_status")
 // networkStatus has the fields of Nomad's AllocNetworkStatus that a namespace shows.
 type networkStatus struct{ InterfaceName, Address, AddressIPv6 string }
 
-// repairNetwork stores the status of an allocation's network. A client stores that only once a minute, and
-// Nomad 1.11 fails an allocation that has a namespace but no status.
-func repairNetwork(b *bbolt.Bucket, a *allocation, dir string) error {
-	if b.Get(networkStatusKey) != nil {
-		return nil
+// repairNetwork lets the next client find the network at path, or releases a network that this client would mishandle.
+func repairNetwork(b *bbolt.Bucket, a *allocation, path, cniPath string) error {
+	// A client sets a network up only in a namespace that it has created, and removes only a network that it has set up or
+	// restored. So one that is half made would stay so, and one of an ended allocation would keep the host's ports.
+	if !a.begun || !a.live {
+		return releaseNetwork(a.ID, path, cniPath)
 	}
-	path := filepath.Join(dir, a.ID)
-	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+	// A client stores the status only once a minute, and Nomad 1.11 fails an allocation that has a namespace but no status.
+	if b.Get(networkStatusKey) != nil {
 		return nil
 	}
 	status, err := readNetwork(path)
 	if err != nil {
 		return err
 	}
-	if status.InterfaceName == "" && !a.begun {
-		// The client has ended before CNI's plugins ran. The next one runs them only in a namespace that it has created.
-		return errors.Join(unix.Unmount(path, unix.MNT_DETACH), os.Remove(path))
-	}
 	return edit(b, networkStatusKey, func(entry map[string]any) { entry["NetworkStatus"] = status })
+}
+
+func releaseNetwork(allocID, path, cniPath string) error {
+	status, readErr := readNetwork(path)
+	namespace, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = namespace.Close() }()
+	// The path goes first. While it exists, hostd restores the rules of a task that still runs.
+	err = unix.Unmount(path, unix.MNT_DETACH)
+	if errors.Is(err, unix.EINVAL) { // the client has ended before it mounted the namespace
+		return os.Remove(path)
+	}
+	if err := errors.Join(err, os.Remove(path)); err != nil {
+		return err
+	}
+	network := cni.Network{AllocID: allocID, Namespace: namespace}
+	for _, text := range []string{status.Address, status.AddressIPv6} {
+		if address, err := netip.ParseAddr(text); err == nil {
+			network.Addresses = append(network.Addresses, address)
+		}
+	}
+	return errors.Join(readErr, cni.Release(cniPath, network))
 }
 
 // readNetwork describes the first interface of a namespace that has an address.

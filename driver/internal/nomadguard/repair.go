@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 
 	"go.etcd.io/bbolt"
 )
@@ -25,10 +27,8 @@ func repairState(d dirs, netnsDir string) error {
 	var faults []error // one allocation's must not undo the others' repairs
 	err = state.db.Update(func(tx *bbolt.Tx) error {
 		for _, a := range allocs {
-			if !a.live {
-				continue
-			}
-			if err := repairAllocation(tx.Bucket(allocationsBucket).Bucket([]byte(a.ID)), &a, netnsDir); err != nil {
+			b := tx.Bucket(allocationsBucket).Bucket([]byte(a.ID))
+			if err := repairAllocation(b, &a, filepath.Join(netnsDir, a.ID), d.cniPath); err != nil {
 				faults = append(faults, fmt.Errorf("allocation %s: %w", a.ID, err))
 			}
 		}
@@ -37,10 +37,22 @@ func repairState(d dirs, netnsDir string) error {
 	return errors.Join(append(faults, err)...)
 }
 
-func repairAllocation(b *bbolt.Bucket, a *allocation, netnsDir string) error {
-	err := repairNetwork(b, a, netnsDir)
+func repairAllocation(b *bbolt.Bucket, a *allocation, netnsPath, cniPath string) error {
+	_, err := os.Lstat(netnsPath)
+	hasNetwork := err == nil
+	var faults []error
 	for _, t := range a.tasks() {
-		err = errors.Join(err, finishIfExited(b.Bucket(taskBucket(t.Name)), &t, a.Job.Type))
+		faults = append(faults, finishIfExited(b.Bucket(taskBucket(t.Name)), &t, a.Job.Type))
 	}
-	return errors.Join(err, repeatStop(b, a))
+	if a.live && (hasNetwork || a.awaitsPoststop) {
+		faults = append(faults, repeatStop(b, a))
+	}
+	if !hasNetwork {
+		return errors.Join(faults...)
+	}
+	repaired, err := readAllocation(b) // its last task may have been marked as dead
+	if err == nil {
+		err = repairNetwork(b, &repaired, netnsPath, cniPath)
+	}
+	return errors.Join(append(faults, err)...)
 }

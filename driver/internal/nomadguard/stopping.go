@@ -9,11 +9,11 @@ import (
 // repeatedIndex marks an allocation whose stop hasn't arrived again yet. It is below every real index, so the client fetches the allocation.
 const repeatedIndex = 1
 
-// repeatStop lets the next client learn of an allocation's stop again, if a poststop task has yet to finish.
-// A client doesn't set up an allocation that it restores as stopped. That task would get no network, and Nomad 1.6 would fail it.
+// repeatStop lets the next client learn of an allocation's stop again. A client doesn't set up an allocation that it restores
+// as stopped. It would never remove the network, a poststop task wouldn't get that network, and Nomad 1.6 would fail that task.
 func repeatStop(b *bbolt.Bucket, a *allocation) error {
 	isStopping := a.DesiredStatus == "stop" || a.DesiredStatus == "evict" || a.AllocModifyIndex == repeatedIndex
-	if !isStopping || !a.awaitsPoststop {
+	if !isStopping {
 		return nil
 	}
 	for _, t := range a.tasks() {

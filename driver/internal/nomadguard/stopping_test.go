@@ -1,6 +1,7 @@
 package nomadguard
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -8,6 +9,13 @@ import (
 
 	"github.com/joulecloud/joule/internal/testkit"
 )
+
+func eventsOf(types string) (events []taskEvent) {
+	for kind := range strings.SplitSeq(types, ",") {
+		events = append(events, taskEvent{Type: kind})
+	}
+	return events
+}
 
 func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 	for _, c := range []struct {
@@ -27,10 +35,6 @@ func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 	} {
 		d := dirs{state: t.TempDir()}
 		writeState(t, d, []storedJob{{name: "a", state: c.state}})
-		var events []taskEvent
-		for kind := range strings.SplitSeq(c.events, ",") {
-			events = append(events, taskEvent{Type: kind})
-		}
 		withAllocation(t, d, func(b *bbolt.Bucket) error {
 			a := testkit.Must(readAllocation(b))
 			a.DesiredStatus = c.desired
@@ -41,7 +45,7 @@ func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 			after := testkit.Must(b.CreateBucket(taskBucket("after")))
 			testkit.NoError(t, edit(b, allocKey, func(fields map[string]any) { fields["Alloc"] = a }),
 				edit(after, taskStateKey, func(fields map[string]any) { fields["State"] = c.poststop }))
-			return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) { fields["Events"] = events })
+			return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) { fields["Events"] = eventsOf(c.events) })
 		})
 
 		testkit.NoError(t, repairState(d, t.TempDir()))
@@ -60,4 +64,25 @@ func TestN3_AStopIsRepeatedForAPoststopTask(t *testing.T) {
 			return nil
 		})
 	}
+}
+
+// Otherwise the next client would never remove that network.
+func TestN3_AStopIsRepeatedForANetwork(t *testing.T) {
+	d, namespaces := dirs{state: t.TempDir()}, t.TempDir()
+	writeState(t, d, []storedJob{{name: "a", state: "running"}})
+	testkit.WriteFile(t, filepath.Join(namespaces, "a"), "")
+	withAllocation(t, d, func(b *bbolt.Bucket) error {
+		testkit.NoError(t, edit(b, networkStatusKey, func(map[string]any) {}),
+			edit(b, allocKey, func(fields map[string]any) { fieldsOf(fields["Alloc"])["DesiredStatus"] = "stop" }))
+		return edit(b.Bucket(taskBucket("a")), taskStateKey, func(fields map[string]any) { fields["Events"] = eventsOf("Started,Killing") })
+	})
+
+	testkit.NoError(t, repairState(d, namespaces))
+
+	withAllocation(t, d, func(b *bbolt.Bucket) error {
+		if a := testkit.Must(readAllocation(b)); a.DesiredStatus != "run" || !a.running {
+			t.Errorf("got %+v", a)
+		}
+		return nil
+	})
 }
