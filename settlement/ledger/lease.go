@@ -193,6 +193,7 @@ const (
 	CloseNotRun   CloseReason = 3 // opened, but the task never started
 	CloseOperator CloseReason = 4
 	CloseHostLost CloseReason = 5
+	CloseUnwanted CloseReason = 6 // Nomad has stopped the task, which may still run; from RevisionUndo on
 )
 
 // LeaseOpened records a lease's terms.
@@ -474,8 +475,12 @@ func (l *Ledger) leaseRow(id LeaseID) (*LeaseRow, bool) {
 // funds, and releases the rest. Closing a closed lease again for the same
 // reason changes nothing.
 func (l *Ledger) closeLease(c *CloseLease) Result {
-	if c.Reason < CloseFinished || c.Reason > CloseHostLost {
-		return refuse(CodeInvalid, "reason must be %d to %d, got %d", CloseFinished, CloseHostLost, c.Reason)
+	last := CloseHostLost
+	if l.follows(RevisionUndo) {
+		last = CloseUnwanted
+	}
+	if c.Reason < CloseFinished || c.Reason > last {
+		return refuse(CodeInvalid, "reason must be %d to %d, got %d", CloseFinished, last, c.Reason)
 	}
 	le, ok := l.lease(c.Lease)
 	if !ok {

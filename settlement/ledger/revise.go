@@ -46,6 +46,8 @@ const (
 	//   - new payouts and corrections wait while an overdrawn claim has an open fine or payout;
 	//   - JOULE that comes back first pays the fines that were issued meanwhile (rule F4);
 	//   - no open fine or payout counts in a price that the ledger fixes.
+	//
+	// It also adds the reason CloseUnwanted.
 	RevisionUndo Revision = 7
 
 	// RevisionLast is the newest revision that this version knows.

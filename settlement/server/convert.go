@@ -106,7 +106,7 @@ func qualityNames(q ledger.Quality) []string {
 }
 
 func closeReasonName(r ledger.CloseReason) string {
-	names := [...]string{"", "finished", "funds", "not_run", "operator", "host_lost"}
+	names := [...]string{"", "finished", "funds", "not_run", "operator", "host_lost", ledger.CloseUnwanted: "finished"}
 	if int(r) < len(names) {
 		return names[r]
 	}

@@ -169,6 +169,11 @@ func TestLongTermsAreRemembered(t *testing.T) {
 // Where settlement ends a lease its slot is free at once, and the host may hear of that
 // late: the next holder isn't acknowledged while the old one may be within its term.
 func TestT1_ALeaseThatSettlementEnds(t *testing.T) {
+	t.Run("for an operator", func(t *testing.T) { testALeaseThatSettlementEnds(t, ledger.CloseOperator) })
+	t.Run("for Nomad", func(t *testing.T) { testALeaseThatSettlementEnds(t, ledger.CloseUnwanted) })
+}
+
+func testALeaseThatSettlementEnds(t *testing.T, reason ledger.CloseReason) {
 	for name, last := range map[string]Member{"its host hears nothing": {Lease: 1, Epoch: 1}, "its host says that it has ended": {Lease: 1, Epoch: 1, Ended: true}} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
@@ -176,7 +181,8 @@ func TestT1_ALeaseThatSettlementEnds(t *testing.T) {
 				w := New()
 				w.Open()
 				w.Heartbeat(l, 1, []Member{{Lease: 1, Epoch: 1}}, 2*time.Second)
-				do(&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
+				l.Apply(1, &ledger.Envelope{Command: ledger.RevisionUndo.Command()})
+				do(&ledger.CloseLease{Lease: 1, Reason: reason})
 				if w.Heartbeat(l, 1, []Member{last}, 0); last.Ended {
 					last.Lease = 0
 				}

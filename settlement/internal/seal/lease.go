@@ -210,7 +210,7 @@ func (d *Document) leaseLines(l *lease) {
 	encode := base64.StdEncoding.EncodeToString
 	d.line("task", l.Job, l.Task, l.Alloc)
 	d.line("opened", timeOf(l.Opened))
-	d.line("closed", timeOf(l.Closed), word(l.Reason, "finished", "funds", "not-run", "operator", "host-lost"))
+	d.line("closed", timeOf(l.Closed), word(l.Reason, "finished", "funds", "not-run", "operator", "host-lost", "finished"))
 	cost := d.usage("usage", l.Billed.With(l.ExtraBilled), l.Prices)
 	if l.Pool != 0 {
 		prices := l.Prices

@@ -205,11 +205,26 @@ func (o *Orphans) setDeadline(ctx context.Context, id ledger.LeaseID, left time.
 
 func (o *Orphans) close(ctx context.Context, lease *ledger.Lease) error {
 	o.Log.WarnContext(ctx, "a task has outlived its allocation: its lease is closed", "lease", lease.ID, "allocation", lease.Alloc)
-	reason := ledger.CloseFinished // Nomad has stopped it, usually for its customer
-	if lease.Slot != 0 {
-		reason = ledger.CloseOperator // witnesses would take a finished holder for gone, and not wait for its slot lease to expire
+	var reason ledger.CloseReason
+	err := o.Node.Read(ctx, func(l *ledger.Ledger) error {
+		reason = orphansReason(l.Revision(), lease)
+		return nil
+	})
+	if err != nil {
+		return err
 	}
 	return o.submit(ctx, fmt.Sprintf("enforce/orphan/%d", lease.ID), &ledger.CloseLease{Lease: lease.ID, Reason: reason})
+}
+
+// orphansReason blames no operator, since Nomad has stopped the task, usually for its customer.
+func orphansReason(revision ledger.Revision, lease *ledger.Lease) ledger.CloseReason {
+	switch {
+	case lease.Slot == 0:
+		return ledger.CloseFinished
+	case revision >= ledger.RevisionUndo: // witnesses would take a finished holder for gone, and not wait for its slot lease to expire
+		return ledger.CloseUnwanted
+	}
+	return ledger.CloseOperator // during an upgrade, older servers know no better reason
 }
 
 func (o *Orphans) submit(ctx context.Context, key string, cmd ledger.Command) error {

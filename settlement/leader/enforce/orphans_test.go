@@ -20,6 +20,7 @@ type orphanWorld struct {
 
 	runs, wanted, forgotten bool
 	successor, stutters     bool
+	hasOldServer            bool
 	slots                   uint16
 	hostBack, nomadBack     time.Duration
 	runsAgain               time.Duration // 0: never
@@ -70,6 +71,9 @@ func (w *orphanWorld) heard(uint32) (time.Duration, bool) {
 // runForADay opens the lease, and runs the duty.
 func (w *orphanWorld) runForADay(t *testing.T) {
 	w.ledger, w.began = ledger.New(), time.Now()
+	if !w.hasOldServer {
+		_, _ = w.Submit(t.Context(), ledger.Envelope{Command: ledger.RevisionUndo.Command()}) // the lease's reason shows the result
+	}
 	for _, cmd := range []ledger.Command{
 		&ledger.CreateCustomer{Name: "acme", Namespace: "acme", PayIn: ledger.USD},
 		&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e12, Ref: "p"},
@@ -154,9 +158,10 @@ func TestAStopThroughNomadIsNotAnOperators(t *testing.T) {
 		world orphanWorld
 		want  ledger.CloseReason
 	}{
-		"stopped":        {orphanWorld{}, ledger.CloseFinished},
-		"purged":         {orphanWorld{forgotten: true}, ledger.CloseFinished},
-		"holding a slot": {orphanWorld{slots: 1}, ledger.CloseOperator},
+		"stopped":                          {orphanWorld{}, ledger.CloseFinished},
+		"purged":                           {orphanWorld{forgotten: true}, ledger.CloseFinished},
+		"holding a slot":                   {orphanWorld{slots: 1}, ledger.CloseUnwanted},
+		"holding a slot during an upgrade": {orphanWorld{slots: 1, hasOldServer: true}, ledger.CloseOperator},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
