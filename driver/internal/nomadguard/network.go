@@ -17,6 +17,9 @@ import (
 // nomadNetnsDir is where Nomad mounts each allocation's network namespace, under the allocation's ID.
 const nomadNetnsDir = "/var/run/netns"
 
+// noAddress leads nowhere. With an empty address, the client would send a job's TCP checks to the host itself.
+const noAddress = "192.0.2.0"
+
 var networkStatusKey = []byte("network_status")
 
 // networkStatus has the fields of Nomad's AllocNetworkStatus that a namespace shows.
@@ -37,6 +40,7 @@ func repairNetwork(b *bbolt.Bucket, a *allocation, path, cniPath string) error {
 	if err != nil {
 		return err
 	}
+	status.Address = cmp.Or(status.Address, noAddress)
 	return edit(b, networkStatusKey, func(entry map[string]any) { entry["NetworkStatus"] = status })
 }
 

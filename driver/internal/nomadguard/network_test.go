@@ -64,7 +64,7 @@ func TestN3_TheNextClientFindsEachNetwork(t *testing.T) {
 	}{
 		"it is under a minute old": {address: net.ParseIP("172.26.64.2"), event: "Started", want: &networkStatus{InterfaceName: "lo", Address: "172.26.64.2"}},
 		"the client has stored it": {address: net.ParseIP("172.26.64.2"), event: "Started", before: stored, want: stored},
-		"its mode is none":         {event: "Started", want: &networkStatus{}},
+		"its mode is none":         {event: "Started", want: &networkStatus{Address: noAddress}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, namespaces := dirs{state: t.TempDir()}, t.TempDir()
