@@ -39,6 +39,14 @@ const checkedJob = `job "shop" {
         interval = "1s"
         timeout  = "5s"
       }
+      check {
+        type         = "http"
+        address_mode = "alloc"
+        port         = 8081
+        path         = "/shop.html"
+        interval     = "1s"
+        timeout      = "5s"
+      }
     }
     task "web" {
       driver       = "joule"
@@ -46,7 +54,7 @@ const checkedJob = `job "shop" {
       config {
         image   = "IMAGE"
         command = "/bin/sh"
-        args    = ["-c", "cd /tmp; echo >PAGE; exec httpd -f -p 8080"]
+        args    = ["-c", "cd /tmp; echo >PAGE; httpd -p 8081; exec httpd -f -p 8080"]
         ports   = ["http"]
       }
       resources { memory = 32 }
@@ -108,7 +116,7 @@ func keepsSafeguards(t *testing.T, f *fixture) {
 	write("PAGE", "other.html", "DEADLINE", "15s") // it listens, but its page is missing
 	s.nomad(1, "Status += failed", "job run shop.hcl")
 	const newest = `$(nomad job allocs -t '{{range .}}{{if eq .JobVersion 1}}{{.ID}}{{end}}{{end}}' shop)`
-	s.nomad(0, "the task answered 404 Not Found", "alloc checks "+newest)
+	s.nomad(0, "(?s)the task answered 404 Not Found.*the task answered 404 Not Found", "alloc checks "+newest)
 
 	s.nomad(0, "", "job stop -purge -detach shop")
 	eventually(t, nomadWait, "the poststop task of each version", func() error {

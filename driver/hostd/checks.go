@@ -55,8 +55,14 @@ func (c checkedTasks) Dial(ctx context.Context, alloc string, published netip.Ad
 
 // dialPort connects to a published port from within a task's network. In a group's network it uses the group's
 // address, since a server that listens only on the loopback is of no use to its users.
-func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.AddrPort, ownKernel bool) (conn net.Conn, _ error) {
+func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.AddrPort, ownKernel bool) (net.Conn, error) {
 	var dialer net.Dialer
+	if published.Addr().IsUnspecified() {
+		if req.NetworkPath == "" || ownKernel {
+			return nil, fmt.Errorf("port %d can be reached only if the group publishes it: name it in the network block", published.Port())
+		}
+		return dialGroup(ctx, req.NetworkPath, published.Port())
+	}
 	if req.NetworkPath == "" { // the task shares the host's network
 		return dialer.DialContext(ctx, "tcp", published.String())
 	}
@@ -71,11 +77,16 @@ func dialPort(ctx context.Context, req *hostapi.StartRequest, published netip.Ad
 	if to := req.Ports[i].To; to > 0 {
 		port = uint16(to)
 	}
-	err := oci.InNetwork(req.NetworkPath, func() error {
+	return dialGroup(ctx, req.NetworkPath, port)
+}
+
+func dialGroup(ctx context.Context, networkPath string, port uint16) (conn net.Conn, _ error) {
+	err := oci.InNetwork(networkPath, func() error {
 		address, err := ownAddress()
 		if err != nil {
 			return err
 		}
+		var dialer net.Dialer
 		conn, err = dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(address, port).String())
 		return err
 	})

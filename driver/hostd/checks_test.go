@@ -36,6 +36,8 @@ func TestAChecksConnectionStaysInItsGroup(t *testing.T) {
 		"10.77.0.1:20001": "own, unmapped",
 		"10.77.0.1:20002": "connection refused", // it listens only on the loopback
 		"10.77.0.1:80":    "doesn't publish port 80",
+		"0.0.0.0:80":      "own",
+		"0.0.0.0:20000":   "connection refused",
 	} {
 		conn, err := dialPort(t.Context(), req, netip.MustParseAddrPort(published), false)
 		got := fmt.Sprint(err)
@@ -59,6 +61,19 @@ func TestACheckOfGVisorGoesToThePublishedPort(t *testing.T) {
 	}
 	req.Ports = []hostapi.Port{{Host: int(published.Port()), To: 80}}
 	testkit.NoError(t, testkit.Must(dialPort(t.Context(), req, published, true)).Close())
+}
+
+func TestACheckOfAPortsNumberNeverReachesTheHost(t *testing.T) {
+	listener := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	defer func() { _ = listener.Close() }()
+	port := netip.MustParseAddrPort(listener.Addr().String()).Port()
+	for path, ownKernel := range map[string]bool{"": false, "/not/entered": true} {
+		req := &hostapi.StartRequest{NetworkPath: path, Ports: []hostapi.Port{{Host: int(port)}}}
+		_, err := dialPort(t.Context(), req, netip.AddrPortFrom(netip.IPv4Unspecified(), port), ownKernel)
+		if !strings.Contains(fmt.Sprint(err), "only if the group publishes it") {
+			t.Errorf("network %q: got %v", path, err)
+		}
+	}
 }
 
 func TestChecksOfTasksThatCannotBeAsked(t *testing.T) {

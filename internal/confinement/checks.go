@@ -4,7 +4,7 @@ package confinement
 //
 //  1. Admission stores the check as a TCP check with CheckHeader, which is harmless wherever the next steps are missing.
 //  2. The link turns it into a POST to hostd, for CheckPrefix + "ALLOCATION/SCHEME/HOST_IP:HOST_PORT?PATH".
-//     CheckHeader then has the job's method.
+//     A port that isn't published has the address 0.0.0.0. CheckHeader then has the job's method.
 //  3. hostd sends the request within the allocation's network, and answers with the verdict alone.
 const (
 	CheckHeader     = "Joule-Check"

@@ -28,6 +28,7 @@ var ErrNotAsked = errors.New("passes without a request")
 // Tasks are the host's running tasks.
 type Tasks interface {
 	// Dial connects, within an allocation's network, to the port that the host publishes at an address.
+	// With the address 0.0.0.0, the port is the allocation's own.
 	Dial(ctx context.Context, alloc string, published netip.AddrPort) (net.Conn, error)
 	// Env returns the variables of an allocation's tasks.
 	Env(alloc string) map[string]string

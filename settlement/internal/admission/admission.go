@@ -180,7 +180,7 @@ func checkGroup(job *api.Job, group *api.TaskGroup, p Policy, templates *templat
 		return err
 	}
 	ports := portLabels(group.Networks)
-	if err := checkServices(group.Services, ports); err != nil {
+	if err := checkServices(group.Services, checkablePorts(group)); err != nil {
 		return err
 	}
 	for _, task := range group.Tasks {
@@ -237,7 +237,7 @@ func checkTask(task *api.Task, ports []string, p Policy, templates *templatecost
 	if err := CheckPaths(task); err != nil {
 		return err
 	}
-	return checkServices(task.Services, ports)
+	return checkServices(task.Services, checkable{labels: ports})
 }
 
 // mayBeHost reports whether a network mode is "host", or can become it when Nomad fills variables in.

@@ -86,9 +86,9 @@ func (c *conversion) convertGroup() error {
 	if err := c.convertNetwork(tasks); err != nil {
 		return err
 	}
-	c.convertServices("", c.group.Services)
+	c.convertServices("", c.group.Services, checkablePorts(c.group))
 	for _, task := range tasks {
-		c.convertServices(within("task", task.Name), task.Services)
+		c.convertServices(within("task", task.Name), task.Services, checkable{labels: portLabels(c.group.Networks)})
 		task.Driver = Driver
 	}
 	return nil

@@ -63,6 +63,23 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			httpPort + `"Services":[{"Name":"s","Provider":"nomad","PortLabel":"http","Address":"192.0.2.1","Checks":[]},{"Name":"t","Provider":"nomad","Checks":[]}],` + joule,
 			"driver check check check",
 		},
+		"checks of a port's number": {
+			httpPort + `"Services":[{"PortLabel":"81","AddressMode":"alloc","Checks":[{"Type":"http"},{"Type":"tcp","PortLabel":"http"},{"Type":"tcp","AddressMode":"host"}]},
+				{"Checks":[{"Type":"tcp","PortLabel":"82","AddressMode":"alloc"},{"Type":"tcp","PortLabel":"0","AddressMode":"alloc"},{"Type":"tcp","PortLabel":"65536","AddressMode":"alloc"}]}],` + docker,
+			httpPort + `"Services":[{"PortLabel":"81","AddressMode":"alloc","Checks":[{"Type":"tcp","AddressMode":"alloc","Header":{"Joule-Check":["http"]}},{"Type":"tcp","PortLabel":"http"}]},
+				{"Checks":[{"Type":"tcp","PortLabel":"82","AddressMode":"alloc"}]}],` + joule,
+			"driver check check check check",
+		},
+		"a port's number without an address": {
+			`"Networks":[{"Mode":"none","DynamicPorts":[{"Label":"a"}]}],"Services":[{"Checks":[{"Type":"tcp","PortLabel":"22","AddressMode":"alloc"}]}],` + joule,
+			`"Networks":[{"Mode":"none","DynamicPorts":[{"Label":"a"}]}],"Services":[{"Checks":[]}],` + joule,
+			"check",
+		},
+		"a port's number in a task's service": {
+			httpPort + tasksWith("docker", "", `,"Services":[{"Checks":[{"Type":"tcp","PortLabel":"22","AddressMode":"alloc"}]}]`),
+			httpPort + tasksWith("joule", "", `,"Services":[{"Checks":[]}]`),
+			"driver check",
+		},
 		"a port that only a check uses": {
 			`"Networks":[{"DynamicPorts":[{"Label":"http"}]}],"Services":[{"PortLabel":"http","Checks":[{"Type":"http"}]}],` + docker,
 			`"Networks":[{"Mode":"bridge","DynamicPorts":[{"Label":"http"}]}],"Services":[{"PortLabel":"http","Checks":[` + marked + `]}],` + joule,
@@ -90,7 +107,7 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if group := want.TaskGroups[0]; c.warnings != "" && len(group.Networks) > 0 {
+			if group := want.TaskGroups[0]; c.warnings != "" && len(group.Networks) > 0 && group.Networks[0].Mode != "none" {
 				group.Constrain(api.NewConstraint("${attr.plugins.cni.version.bridge}", "is_set", ""))
 			}
 			if diff := cmp.Diff(want, job); diff != "" {

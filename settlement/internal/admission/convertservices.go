@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -12,7 +13,7 @@ import (
 // httpChecksMax bounds the work that a group's checks cause in hostd.
 const httpChecksMax = 20
 
-func (c *conversion) convertServices(prefix string, services []*api.Service) {
+func (c *conversion) convertServices(prefix string, services []*api.Service, ports checkable) {
 	for _, service := range services {
 		if service == nil {
 			continue
@@ -29,7 +30,7 @@ func (c *conversion) convertServices(prefix string, services []*api.Service) {
 		c.dropWarningStates(field, &service.OnUpdate, service.CheckRestart)
 		kept := service.Checks[:0]
 		for _, check := range service.Checks {
-			if err := c.convertCheck(field+"check", service, &check); err != nil {
+			if err := c.convertCheck(field+"check", service, &check, ports); err != nil {
 				c.warn(field+"check", "the %.16q check was removed, so deployments don't wait for it: %v", check.Type, err)
 				continue
 			}
@@ -40,7 +41,7 @@ func (c *conversion) convertServices(prefix string, services []*api.Service) {
 }
 
 // convertCheck turns a check into one that hosts can run, or says why it can't.
-func (c *conversion) convertCheck(field string, service *api.Service, check *api.ServiceCheck) error {
+func (c *conversion) convertCheck(field string, service *api.Service, check *api.ServiceCheck, ports checkable) error {
 	kind := strings.ToLower(check.Type)
 	converted := *check
 	if kind == "http" || kind == "grpc" || kind == "tcp" {
@@ -49,7 +50,11 @@ func (c *conversion) convertCheck(field string, service *api.Service, check *api
 	if check.AddressMode == "driver" {
 		converted.AddressMode, converted.PortLabel = "", labelOfPort(c.group.Networks, check.PortLabel)
 	}
-	if err := checkServiceCheck(service, converted, portLabels(c.group.Networks)); err != nil {
+	// In Nomad, a check takes its service's port but not its mode, and would look for a number on the host.
+	if check.AddressMode == "" && service.AddressMode == "alloc" && !ports.has(cmp.Or(check.PortLabel, service.PortLabel), "") {
+		converted.AddressMode = "alloc"
+	}
+	if err := checkServiceCheck(service, converted, ports); err != nil {
 		return err
 	}
 	if kind == "http" || check.Header[confinement.CheckHeader] != nil {

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -34,10 +35,27 @@ func portLabels(networks []*api.NetworkResource) []string {
 	return labels
 }
 
+// checkable are the ports that a service's checks may name.
+type checkable struct {
+	labels  []string
+	numbers bool // any port at the group's own address
+}
+
+// checkablePorts is for a group's own services. Nomad lets those of a task use only labels.
+func checkablePorts(group *api.TaskGroup) checkable {
+	return checkable{labels: portLabels(group.Networks), numbers: hasOwnNetwork(group) && group.Networks[0].Mode == "bridge"}
+}
+
+func (c checkable) has(port, addressMode string) bool {
+	number, err := strconv.ParseUint(port, 10, 16)
+	isOwnNumber := c.numbers && addressMode == "alloc" && err == nil && number > 0
+	return isOwnNumber || slices.Contains(c.labels, port)
+}
+
 // checkServices allows a Nomad service only the checks that connect to one of its group's ports. The
 // supplier's Nomad client runs them on the host's network, and would follow an HTTP redirect anywhere.
 // So Convert stores an HTTP check in another form: see confinement.CheckHeader.
-func checkServices(services []*api.Service, ports []string) error {
+func checkServices(services []*api.Service, ports checkable) error {
 	for _, service := range services {
 		if service == nil {
 			return refuse("service", "must not be null")
@@ -58,7 +76,7 @@ func checkServices(services []*api.Service, ports []string) error {
 	return nil
 }
 
-func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports []string) error {
+func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports checkable) error {
 	port := check.PortLabel
 	if port == "" {
 		port = service.PortLabel
@@ -70,7 +88,7 @@ func checkServiceCheck(service *api.Service, check api.ServiceCheck, ports []str
 		return refuse("address", "can't be combined with a check (got %.64q)", service.Address)
 	case strings.Contains(port, "${"): // the client would take a number there for one of the host's ports
 		return refuse("check.port", "may use no variables (got %.64q)", port)
-	case !slices.Contains(ports, port):
+	case !ports.has(port, check.AddressMode):
 		return refuse("check.port", "must name a port of the group (got %.64q): if the port is in a task's resources, move that network block to the group", port)
 	}
 	return nil

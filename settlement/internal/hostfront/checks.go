@@ -18,7 +18,7 @@ const checksSince = "0.8.0"
 
 var taskVariable = regexp.MustCompile(`\$\{(\w+)\}`)
 
-// httpCheck is a check that admission has marked, with the label of its port.
+// httpCheck is a check that admission has marked, with the label or number of its port.
 type httpCheck struct {
 	check object
 	port  string
@@ -48,7 +48,8 @@ func (l *Link) rewriteChecks(alloc object) error {
 		path := strings.ReplaceAll(text(c.check["Path"]), " ", "%20")
 		// Nomad 1.6 fills them in only for check_restart, which would then miss the check. So hostd does it.
 		path = taskVariable.ReplaceAllString(path, "$$%7B$1}")
-		c.check["Path"] = fmt.Sprintf("http://%s%s%s/%s/%s?%s", l.hostd, confinement.CheckPrefix, text(alloc["ID"]), scheme, published[c.port], path)
+		target := cmp.Or(published[c.port], net.JoinHostPort("0.0.0.0", c.port)) // admission allows only a label or a number
+		c.check["Path"] = fmt.Sprintf("http://%s%s%s/%s/%s?%s", l.hostd, confinement.CheckPrefix, text(alloc["ID"]), scheme, target, path)
 		header := object{}
 		for name, values := range child(c.check["Header"]) {
 			name = http.CanonicalHeaderKey(name)
