@@ -51,6 +51,7 @@ const checkedJob = `job "shop" {
     task "web" {
       driver       = "joule"
       kill_timeout = "1s"
+      identity { file = true }
       config {
         image   = "IMAGE"
         command = "/bin/sh"
@@ -132,6 +133,9 @@ func usesItsSocket(t *testing.T, f *fixture) {
 	dirs, _ := filepath.Glob(filepath.Join(filepath.Dir(f.cluster.Hosts[0].DataDir()), "nomad", "alloc", "*", "web", "secrets"))
 	if len(dirs) != 1 {
 		t.Fatalf("got the directories %q, want one", dirs)
+	}
+	if !exists(filepath.Join(dirs[0], "nomad_token")) {
+		t.Error("the task's identity block has no effect")
 	}
 	socket := filepath.Join(dirs[0], "api.sock")
 	client, err := api.NewClient(&api.Config{Address: "http://localhost", SecretID: f.cluster.NomadToken, Namespace: "ann", HttpClient: &http.Client{

@@ -45,6 +45,18 @@ func isConfigured(c *api.Consul) bool {
 	return c != nil && (c.Namespace != "" || c.Partition != "" || !slices.Contains([]string{"", "default"}, c.Cluster))
 }
 
+func isDefaultIdentity(name string) bool { return name == "" || name == "default" }
+
+// moveDefaultIdentity does what the parser of job files does from Nomad 1.7 on. The parser of our packaged Nomad
+// leaves that identity in the list, which its own server ignores.
+func moveDefaultIdentity(task *api.Task) {
+	i := slices.IndexFunc(task.Identities, func(identity *api.WorkloadIdentity) bool { return identity != nil && isDefaultIdentity(identity.Name) })
+	if i >= 0 && task.Identity == nil {
+		task.Identity = task.Identities[i]
+		task.Identities = slices.Delete(task.Identities, i, i+1)
+	}
+}
+
 // checkIdentities refuses the identities with which the Nomad client would log in to Consul or Vault.
 func checkIdentities(identities []*api.WorkloadIdentity) error {
 	for _, identity := range identities {

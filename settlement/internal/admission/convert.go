@@ -89,6 +89,7 @@ func (c *conversion) convertGroup() error {
 	c.convertServices("", c.group.Services, checkablePorts(c.group))
 	for _, task := range tasks {
 		c.convertServices(within("task", task.Name), task.Services, checkable{labels: portLabels(c.group.Networks)})
+		moveDefaultIdentity(task)
 		task.Driver = Driver
 	}
 	return nil

@@ -99,6 +99,10 @@ func TestDockerJobsAreConverted(t *testing.T) {
 			bridge + tasksWith("docker", `"privileged":"false","volumes":["local/a:/a","/alloc/b:/b"]`, ""),
 			bridge + tasksWith("joule", `"privileged":"false","volumes":["local/a:/a","/alloc/b:/b"]`, ""), "driver",
 		},
+		"an identity block, as the packaged Nomad parses it": {
+			tasksWith("joule", "", `,"Identities":[{"Name":"other"},{"Env":true}]`),
+			tasksWith("joule", "", `,"Identities":[{"Name":"other"}],"Identity":{"Env":true}`), "",
+		},
 		"a Joule job": {`"Networks":[{"Mode":"host"}],` + joule, `"Networks":[{"Mode":"host"}],` + joule, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

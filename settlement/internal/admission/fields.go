@@ -136,7 +136,8 @@ func (f *fieldFinder) walkObject(path string, object map[string]any, t reflect.T
 			continue
 		}
 		name := nameInJobFile(field)
-		if since := addedIn[t.Name()+"."+field.Name]; since != "" {
+		isConverted := field.Name == "Identities" && isOnlyDefaultIdentity(object[key])
+		if since := addedIn[t.Name()+"."+field.Name]; since != "" && !isConverted {
 			f.found = append(f.found, NewField{Path: path + name, Since: since, limitsRunTime: isLimit})
 		}
 		if field.Name == "Job" { // refusals don't name the job either
@@ -145,6 +146,17 @@ func (f *fieldFinder) walkObject(path string, object map[string]any, t reflect.T
 			f.walk(path+name+": ", object[key], field.Type)
 		}
 	}
+}
+
+// isOnlyDefaultIdentity reports whether moveDefaultIdentity empties a list.
+func isOnlyDefaultIdentity(sent any) bool {
+	list, _ := sent.([]any)
+	if len(list) != 1 {
+		return false
+	}
+	identity, _ := list[0].(map[string]any)
+	name, _ := identity["Name"].(string)
+	return isDefaultIdentity(name)
 }
 
 func nameInJobFile(field reflect.StructField) string {

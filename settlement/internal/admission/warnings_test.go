@@ -28,6 +28,9 @@ func TestNoFieldIsLostSilently(t *testing.T) {
 		{inGroup(disconnect), "1.11.3", "", ""},
 		{inGroup(`"Tasks":[{"Name":"app","Templates":[{"Once":true}]}]`), "1.10.1", `task "app": template: once: is ignored`, ""},
 		{inGroup(`"Volumes":{"d":{"Name":"d","Future":1}}`), "1.11.3", `group "web": volume "d": "Future": is ignored: Joule doesn't know`, ""},
+		{inGroup(`"Tasks":[{"Name":"app","Identities":[{"Env":true}]}]`), "1.6.2", "", ""},
+		{inGroup(`"Tasks":[{"Name":"app","Identities":[{"Name":"other"}]}]`), "1.6.2", `task "app": identity: is ignored`, ""},
+		{inGroup(`"Tasks":[{"Name":"app","Identities":[{},{"Name":"other"}]}]`), "1.6.2", `task "app": identity: is ignored`, ""},
 		{`{"Future":true}`, "1.11.3", `"Future": is ignored`, ""},
 	} {
 		var req api.JobRegisterRequest
