@@ -78,7 +78,7 @@ var table = map[string]rule{
 		ours:   append([]string{"settlement/internal/runs", "settlement/internal/volumes", "settlement/internal/runbuckets", "settlement/internal/admission", "settlement/internal/attest", "settlement/internal/locator", "internal/bucket", "settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/tunnel", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/runjudge", "internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
-	"settlement/internal/admission":   {ours: []string{"internal/dockerkeys", "internal/templatecost", "settlement/money", "settlement/nomad", "settlement/secrets"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/nomad/api"}},
+	"settlement/internal/admission":   {ours: []string{"internal/dockerkeys", "internal/linuxnames", "internal/templatecost", "settlement/money", "settlement/nomad", "settlement/secrets"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/nomad/api"}},
 	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/filetree":               {},
@@ -174,7 +174,7 @@ var table = map[string]rule{
 		theirs: append([]string{"go.etcd.io/bbolt"}, logLibraries...)},
 	"driver/internal/paycheck": {ours: []string{apis[0], "driver/machine", "driver/statefile", "internal/receipt", "internal/receipt/pinned", "settlement/wire"}},
 
-	"settlement/secrets":   {},
+	"settlement/secrets":   {ours: []string{"internal/secretname"}},
 	"settlement/frames":    {ours: apis[:1], theirs: []string{"golang.org/x/sys/unix", "golang.org/x/time/rate", "google.golang.org/protobuf"}},
 	"settlement/tasklog":   {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
 	"driver/telemetry":     {ours: []string{apis[0], "driver/machine"}, theirs: []string{"google.golang.org/protobuf"}},
@@ -200,6 +200,8 @@ var table = map[string]rule{
 	"cli/internal/postgres":       {ours: []string{apis[0], "cli/app", "internal/dbstatus", "internal/pgrules", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/text"}},
 	"internal/model":              {},
 	"internal/dockerkeys":         {},
+	"internal/linuxnames":         {},
+	"internal/secretname":         {},
 	"internal/pattern":            {},
 	"internal/pending":            {},
 	"keepalive":                   {theirs: []string{"golang.org/x/net/proxy", "golang.org/x/sys/unix"}},
@@ -221,7 +223,7 @@ var table = map[string]rule{
 	"driver/procevent": {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/meter":     {pure: true, ours: []string{"settlement/wire"}},
 	"driver/standby":   {pure: true, ours: []string{"settlement/wire"}},
-	"driver/oci": {ours: []string{"driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
+	"driver/oci": {ours: []string{"internal/linuxnames", "driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/image": {ours: []string{"internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
@@ -232,7 +234,7 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"driver/internal/nomadclient", "internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"internal/linuxnames", "driver/internal/nomadclient", "internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {

@@ -1,11 +1,10 @@
 package gpu
 
 import (
-	"errors"
-	"fmt"
 	"regexp"
-	"slices"
 	"strings"
+
+	"github.com/joulecloud/joule/internal/cuda"
 )
 
 // VisibleEnv is where Nomad's NVIDIA device plugin says which devices a task
@@ -22,7 +21,7 @@ var steering = regexp.MustCompile(`^NVIDIA_(\w*_DEVICES|DRIVER_CAPABILITIES|IMEX
 func SteersDevices(variable string) bool { return steering.MatchString(variable) }
 
 // UUIDBytesMax bounds a UUID.
-const UUIDBytesMax = 64
+const UUIDBytesMax = cuda.UUIDBytesMax
 
 // CDIName is the name under which nvidia-ctk describes a device.
 func CDIName(uuid string) string { return "nvidia.com/gpu=" + uuid }
@@ -43,25 +42,4 @@ func ParseVisible(value string) ([]string, error) {
 
 // CheckUUIDs reports every entry of a field that is no UUID of a GPU or a MIG
 // device, or is there twice.
-func CheckUUIDs(field string, uuids []string) error {
-	var errs []error
-	for i, u := range uuids {
-		switch {
-		case !isUUID(u):
-			errs = append(errs, fmt.Errorf(`%s[%d]: must be the UUID of a GPU ("GPU-...") or of a MIG device ("MIG-...") (got %q)`, field, i, u))
-		case slices.Index(uuids, u) != i:
-			errs = append(errs, fmt.Errorf("%s[%d]: named twice (got %q)", field, i, u))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-func isUUID(s string) bool {
-	rest, ok := strings.CutPrefix(s, "GPU-")
-	if !ok {
-		rest, ok = strings.CutPrefix(s, "MIG-")
-	}
-	return ok && rest != "" && len(s) <= UUIDBytesMax && !strings.ContainsFunc(rest, func(r rune) bool {
-		return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
-	})
-}
+func CheckUUIDs(field string, uuids []string) error { return cuda.CheckUUIDs(field, uuids) }

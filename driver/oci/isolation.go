@@ -6,41 +6,21 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/moby/profiles/seccomp"
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/internal/linuxnames"
 )
 
 // DefaultCapabilities are those that Nomad grants a task by default.
-var DefaultCapabilities = []string{
-	"CAP_AUDIT_WRITE", "CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER", "CAP_FSETID", "CAP_KILL", "CAP_MKNOD",
-	"CAP_NET_BIND_SERVICE", "CAP_SETFCAP", "CAP_SETGID", "CAP_SETPCAP", "CAP_SETUID", "CAP_SYS_CHROOT",
-}
-
-// knownCapabilities are the kernel's.
-var knownCapabilities = append([]string{
-	"CAP_AUDIT_CONTROL", "CAP_AUDIT_READ", "CAP_BLOCK_SUSPEND", "CAP_BPF", "CAP_CHECKPOINT_RESTORE", "CAP_DAC_READ_SEARCH",
-	"CAP_IPC_LOCK", "CAP_IPC_OWNER", "CAP_LEASE", "CAP_LINUX_IMMUTABLE", "CAP_MAC_ADMIN", "CAP_MAC_OVERRIDE", "CAP_NET_ADMIN",
-	"CAP_NET_BROADCAST", "CAP_NET_RAW", "CAP_PERFMON", "CAP_SYSLOG", "CAP_SYS_ADMIN", "CAP_SYS_BOOT", "CAP_SYS_MODULE",
-	"CAP_SYS_NICE", "CAP_SYS_PACCT", "CAP_SYS_PTRACE", "CAP_SYS_RAWIO", "CAP_SYS_RESOURCE", "CAP_SYS_TIME",
-	"CAP_SYS_TTY_CONFIG", "CAP_WAKE_ALARM",
-}, DefaultCapabilities...)
+var DefaultCapabilities = linuxnames.DefaultCapabilities
 
 // Capability is the kernel's name of a capability, however it was written:
 // "net_raw", "CAP_NET_RAW".
-func Capability(name string) (string, error) {
-	c := strings.ToUpper(name)
-	if !strings.HasPrefix(c, "CAP_") {
-		c = "CAP_" + c
-	}
-	if !slices.Contains(knownCapabilities, c) {
-		return "", fmt.Errorf("not a capability (got %q)", name)
-	}
-	return c, nil
-}
+func Capability(name string) (string, error) { return linuxnames.Capability(name) }
 
 // Capabilities are those of a task: the default ones that the host allows, and
 // those added, less those dropped. "all" adds all that the host allows, or drops
@@ -105,25 +85,11 @@ var ulimits = map[string]int{
 
 // ParseUlimit reads "soft", "soft:hard", each a number or "unlimited".
 func ParseUlimit(name, text string) (Ulimit, error) {
-	soft, hard, two := strings.Cut(text, ":")
-	if !two {
-		hard = soft
+	soft, hard, err := linuxnames.ParseUlimit(name, text)
+	if err != nil {
+		return Ulimit{}, err
 	}
-	u := Ulimit{Name: name}
-	for _, v := range []struct {
-		text string
-		to   *uint64
-	}{{soft, &u.Soft}, {hard, &u.Hard}} {
-		if v.text == "unlimited" || v.text == "-1" {
-			*v.to = Unlimited
-			continue
-		}
-		n, err := strconv.ParseUint(v.text, 10, 63)
-		if err != nil {
-			return Ulimit{}, fmt.Errorf("ulimit.%s: must be \"soft\" or \"soft:hard\" (got %q)", name, text)
-		}
-		*v.to = n
-	}
+	u := Ulimit{Name: name, Soft: soft, Hard: hard}
 	u.lowerUnlimited()
 	return u, u.check()
 }

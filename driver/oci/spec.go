@@ -19,6 +19,8 @@ import (
 
 	"github.com/opencontainers/runtime-spec/specs-go"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/internal/linuxnames"
 )
 
 // Task is what to run.
@@ -111,10 +113,7 @@ var readonlyPaths = []string{"/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", 
 // hostDirs are the directories of the host's root that a task sees.
 var hostDirs = []string{"/bin", "/etc", "/lib", "/lib32", "/lib64", "/sbin", "/usr"}
 
-// reserved are the targets that mounts may not cover.
-var reserved = []string{"/", "/dev", "/proc", "/sys"}
-
-// hostReserved are those of a task on the host's own root.
+// hostReserved are further targets that mounts may not cover, for a task on the host's own root.
 var hostReserved = append([]string{"/run", "/tmp"}, hostDirs...)
 
 // Host is what of the host a bundle depends on.
@@ -146,7 +145,7 @@ func (t *Task) Validate() error {
 		switch target := path.Clean(text); {
 		case !path.IsAbs(text):
 			bad("%s.task_path: must be absolute (got %q)", field, text)
-		case slices.Contains(reserved, target) || t.Root == nil && slices.Contains(hostReserved, target) || strings.HasPrefix(target, "/proc/") || strings.HasPrefix(target, "/sys/"):
+		case linuxnames.IsSystemPath(target) || t.Root == nil && slices.Contains(hostReserved, target):
 			bad("%s.task_path: would cover the task's own %s (got %q)", field, target, text)
 		}
 	}
