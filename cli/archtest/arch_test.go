@@ -78,7 +78,7 @@ var table = map[string]rule{
 		ours:   append([]string{"settlement/internal/runs", "settlement/internal/volumes", "settlement/internal/runbuckets", "settlement/internal/admission", "settlement/internal/attest", "settlement/internal/locator", "internal/bucket", "settlement/internal/nomadstate", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "internal/receipt", "settlement/internal/notary", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/signup", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", "settlement/order", "settlement/access", "settlement/courier", "settlement/invoice", "settlement/payee", "settlement/ledger", "settlement/wire", "settlement/bill", "settlement/journal", "settlement/backup", "settlement/cluster", "settlement/leader/failover", "settlement/node", "settlement/nomad", "settlement/money", "settlement/refusal", "settlement/report", "settlement/services", "settlement/textfile", "settlement/tunnel", "settlement/witness", "settlement/overview", "settlement/vitals"}, apis...),
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/runjudge", "internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
-	"settlement/internal/admission":   {ours: []string{"internal/dockerkeys", "internal/linuxnames", "internal/templatecost", "settlement/money", "settlement/nomad", "settlement/secrets"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/nomad/api"}},
+	"settlement/internal/admission":   {ours: []string{"internal/linuxnames", "internal/taskconfig", "internal/templatecost", "settlement/money", "settlement/nomad"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
 	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/filetree":               {},
@@ -199,15 +199,15 @@ var table = map[string]rule{
 	"cli/internal/devbucket":      {ours: []string{"internal/bucket", "internal/memorys3"}},
 	"cli/internal/postgres":       {ours: []string{apis[0], "cli/app", "internal/dbstatus", "internal/pgrules", "jobs", "settlement/nomad", "settlement/refusal"}, theirs: []string{"github.com/hashicorp/nomad/api", "golang.org/x/text"}},
 	"internal/model":              {},
-	"internal/dockerkeys":         {},
 	"internal/linuxnames":         {},
 	"internal/secretname":         {},
+	"internal/taskconfig":         {ours: []string{"internal/linuxnames", "internal/model", "internal/pattern", "internal/secretname"}, theirs: []string{"github.com/google/go-containerregistry/pkg/name", "github.com/hashicorp/go-msgpack/v2"}},
 	"internal/pattern":            {},
 	"internal/pending":            {},
 	"keepalive":                   {theirs: []string{"golang.org/x/net/proxy", "golang.org/x/sys/unix"}},
 	"raftstore":                   {ours: []string{"internal/pending", "keepalive"}, theirs: []string{"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}},
 
-	"driver/hostapi":   {ours: []string{"internal/model", "internal/pattern"}},
+	"driver/hostapi":   {ours: []string{"internal/taskconfig"}},
 	"driver/release":   {},
 	"driver/statefile": {},
 	"driver/shared":    {theirs: []string{"golang.org/x/sys/unix"}},
@@ -225,7 +225,7 @@ var table = map[string]rule{
 	"driver/standby":   {pure: true, ours: []string{"settlement/wire"}},
 	"driver/oci": {ours: []string{"internal/linuxnames", "driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
-	"driver/image": {ours: []string{"internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
+	"driver/image": {ours: []string{"internal/taskconfig", "internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
 		ours:   []string{"driver/cgroup", "driver/internal/tasklogs", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
@@ -234,11 +234,11 @@ var table = map[string]rule{
 	"driver/netwatch": {ours: []string{"driver/machine", "driver/oci", "driver/statefile"}, theirs: []string{"github.com/miekg/dns", "golang.org/x/net/netutil"}},
 	"driver/machine":  {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/container": {
-		ours: []string{"internal/linuxnames", "driver/internal/nomadclient", "internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
+		ours: []string{"internal/linuxnames", "internal/taskconfig", "driver/internal/nomadclient", "internal/lanaddr", "driver/batchinit", "driver/internal/rangecache", "internal/model", "driver/netwatch", "driver/hostapi", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/nofollow", "driver/oci",
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "golang.org/x/time/rate"}},
 	"driver/internal/rangecache": {},
@@ -262,7 +262,7 @@ var table = map[string]rule{
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"internal/dockerkeys", "keepalive", "settlement/secrets", "driver/batchinit", "driver/internal/tasklogs", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"internal/taskconfig", "keepalive", "driver/batchinit", "driver/internal/tasklogs", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {

@@ -12,11 +12,8 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nofollow"
 	"github.com/joulecloud/joule/driver/oci"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
-
-// nomadPrivate lists the entries of a task's directory that a job may not mount, since
-// Nomad hides their content from the task.
-var nomadPrivate = []string{"private", "hosts", "resolv.conf"}
 
 // below says whether path is dir, or lies in it.
 func below(dir, path string) bool {
@@ -37,10 +34,7 @@ func (c *Isolation) volume(req *hostapi.StartRequest, v hostapi.Volume) (oci.Mou
 		m.ReadOnly = m.ReadOnly || below(filepath.Join(req.AllocDir, "logs"), m.Source)
 	case below(taskDir, m.Source):
 		m.Below = filepath.Dir(req.AllocDir)
-		rel, _ := filepath.Rel(taskDir, m.Source) // it has succeeded in below
-		if first, _, _ := strings.Cut(rel, "/"); first == "." || slices.Contains(nomadPrivate, first) {
-			return m, fmt.Errorf("volumes: of the task's directory, only what is in it can be mounted, and not %q (got %q)", nomadPrivate, rel)
-		}
+		return m, taskconfig.CheckSource(taskDir, m.Source)
 	default:
 		for _, dir := range c.AllowPaths {
 			if below(dir, m.Source) {

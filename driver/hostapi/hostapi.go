@@ -25,6 +25,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/startcode"
+	"github.com/joulecloud/joule/internal/taskconfig"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/settlement/dimension"
 )
@@ -132,13 +133,13 @@ type StartRequest struct {
 }
 
 // NoLimit is a job's word for as much memory as there is, as Nomad has it.
-const NoLimit = -1
+const NoLimit = taskconfig.NoLimit
 
 // Without a timeout of its own, a pull gets a default time, plus the time that its size takes at 20 Mbit/s.
 const (
 	PullDefault      = 5 * time.Minute
 	ModelPullDefault = time.Hour
-	PullMax          = 2 * time.Hour // bounds how long a lease is held for a task that isn't there yet
+	PullMax          = taskconfig.PullMax
 )
 
 // Port is a port of the host that leads to one of a group's network.

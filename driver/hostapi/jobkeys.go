@@ -1,5 +1,7 @@
 package hostapi
 
+import "github.com/joulecloud/joule/internal/taskconfig"
+
 // JobKeys are the Docker and Podman options that a job may set. The zero value sets none.
 type JobKeys struct {
 	Volumes     []Volume          `json:"volumes,omitempty"`
@@ -20,27 +22,25 @@ type JobKeys struct {
 	ForcePull bool   `json:"force_pull,omitempty"` // the registry is asked, whatever is in the cache
 }
 
-// Volume is a directory or file that a job asks to mount. A path outside the allocation
-// must be one that the supplier allows.
-type Volume struct {
-	HostPath string `json:"host_path"`
-	TaskPath string `json:"task_path"`
-	ReadOnly bool   `json:"read_only,omitempty"`
-	Make     bool   `json:"make,omitempty"` // create a directory if HostPath doesn't exist
-	Fill     bool   `json:"fill,omitempty"` // if it is empty, copy in the image's files at TaskPath
-}
+// The parts of a StartRequest that come from a task's config.
+type (
+	Volume  taskconfig.Volume  // a directory or file that a job asks to mount
+	Tmpfs   taskconfig.Tmpfs   // a file system in the task's memory
+	Model   taskconfig.Model   // files that the host downloads once, and mounts read-only
+	Login   taskconfig.Login   // a name and password for a registry
+	Service taskconfig.Service // makes a pool reachable for users
+)
 
-// Tmpfs is a file system in the task's memory.
-type Tmpfs struct {
-	TaskPath string `json:"task_path"`
-	Bytes    int64  `json:"bytes,omitempty"` // 0: no limit but the task's memory
-	Mode     uint32 `json:"mode,omitempty"`  // 0: 1777
-}
+// Validate returns the first fault, with the job's key and its value.
+func (m *Model) Validate() error { return (*taskconfig.Model)(m).Validate() }
 
-// Login is a name and password for a registry.
-type Login struct {
-	Username string `json:"username"`
-	Password string `json:"password"`
-	Server   string `json:"server,omitempty"`   // the registry that they are for; "": the image's
-	Optional bool   `json:"optional,omitempty"` // if the login is refused, pull without it
+// Validate checks the port. The error names the key and its value.
+func (s *Service) Validate() error { return (*taskconfig.Service)(s).Validate() }
+
+// ModelsMax is how many models a task may mount.
+const ModelsMax = taskconfig.ModelsMax
+
+// CheckService reports every fault of a request's service, each with what to write instead.
+func (r *StartRequest) CheckService() []error {
+	return taskconfig.CheckService((*taskconfig.Service)(r.Service), r.Pool != nil, r.NetworkHost)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/internal/confinement"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 const (
@@ -179,10 +180,7 @@ func validateStart(req *hostapi.StartRequest) error {
 	errs = append(errs, req.CheckService()...)
 	errs = append(errs, req.CheckReach()...)
 	if p := req.Pool; p != nil {
-		errs = append(errs, p.Validate())
-		if _, err := container.ParseSignal(p.OnPromote); err != nil && p.PromoteCommand() == nil {
-			bad("pool.on_promote: %w, or a command with its absolute path", err)
-		}
+		errs = append(errs, p.Validate(), taskconfig.CheckPromote((*taskconfig.Pool)(p)))
 	}
 	return errors.Join(errs...)
 }

@@ -15,6 +15,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"golang.org/x/sys/unix"
+
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // taskPaths are where a task itself sees files of its job, as ${NOMAD_TASK_DIR} names
@@ -101,7 +103,7 @@ func (s *Store) fromFile(ctx context.Context, ref Ref, taskDir string) (*manifes
 		}
 		return dirFiles{sub}, err
 	}
-	if ref.scheme == layoutScheme {
+	if ref.scheme == taskconfig.LayoutScheme {
 		dir, err := below(rel)
 		if err != nil {
 			return nil, err

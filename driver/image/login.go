@@ -8,9 +8,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/google/go-containerregistry/pkg/authn"
+
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // Login is a job's own name and password for a registry, in place of the supplier's.
@@ -69,14 +70,5 @@ func (s *Store) pullWithOptionalLogin(ctx context.Context, req Request) (*Image,
 // MatchesServer reports whether the reference's registry is server, which may have a scheme
 // and a path. "" matches any registry.
 func (r Ref) MatchesServer(server string) bool {
-	if server == "" || r.registry == nil {
-		return true
-	}
-	host := strings.TrimPrefix(strings.TrimPrefix(strings.ToLower(server), "https://"), "http://")
-	host, _, _ = strings.Cut(host, "/")
-	own := r.registry.Context().RegistryStr()
-	hub := func(h string) bool {
-		return h == "index.docker.io" || h == "docker.io" || strings.HasSuffix(h, ".docker.io") || h == "hub.docker.com"
-	}
-	return host == own || hub(host) && hub(own)
+	return taskconfig.Image{Registry: r.registry}.MatchesServer(server)
 }

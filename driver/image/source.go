@@ -11,18 +11,12 @@ import (
 	"hash"
 	"io"
 	"path"
-	"path/filepath"
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-)
 
-// The schemes of images in files.
-const (
-	layoutScheme  = "oci:"
-	archiveScheme = "docker-archive:" // either is taken for the other, too
-	ociArchive    = "oci-archive:"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // Bounds of what describes an image.
@@ -47,31 +41,11 @@ type Ref struct {
 // "oci:path[:tag]" of an OCI layout directory, or "docker-archive:path[:tag]" and
 // "oci-archive:path[:tag]" of a file with one image or several.
 func ParseRef(text string) (Ref, error) {
-	r := Ref{text: text}
-	for _, scheme := range []string{layoutScheme, archiveScheme, ociArchive} {
-		rest, ok := strings.CutPrefix(text, scheme)
-		if !ok {
-			continue
-		}
-		r.scheme = scheme
-		r.path, r.tag, _ = strings.Cut(rest, ":")
-		if r.path == "" || strings.ContainsRune(text, 0) {
-			return Ref{}, fmt.Errorf("image: no path behind %q (got %q)", scheme, text)
-		}
-		r.path = path.Clean(r.path)
-		if !path.IsAbs(r.path) && !filepath.IsLocal(r.path) {
-			return Ref{}, fmt.Errorf("image: a relative path may not lead out of the task's directory (got %q)", text)
-		}
-		return r, nil
+	im, err := taskconfig.ParseImage(text)
+	if err != nil {
+		return Ref{}, err
 	}
-	var err error
-	if r.registry, err = name.ParseReference(text); err != nil {
-		return Ref{}, fmt.Errorf("image: not a reference such as \"registry.example/app:1\" or \"app@sha256:…\" (got %q)", text)
-	}
-	if d, ok := r.registry.(name.Digest); ok && !strings.HasPrefix(d.DigestStr(), "sha256:") {
-		return Ref{}, fmt.Errorf("image: the digest must be a SHA-256 (got %q)", text)
-	}
-	return r, nil
+	return Ref{text: text, registry: im.Registry, scheme: im.Scheme, path: im.Path, tag: im.Tag}, nil
 }
 
 // String is the reference as it was given.

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/joulecloud/joule/internal/dockerkeys"
+	"github.com/joulecloud/joule/internal/taskconfig"
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// Admission refuses a config by dockerkeys.CheckConfig, which must refuse nothing that the driver accepts.
+// Admission refuses a config by taskconfig.Decode and Resolve, which must refuse nothing that the driver accepts.
 func TestAdmissionJudgesAConfigAsTheDriverDoes(t *testing.T) {
 	for works, configs := range map[bool][]string{
 		true: {
@@ -43,7 +43,10 @@ func TestAdmissionJudgesAConfigAsTheDriverDoes(t *testing.T) {
 			}
 			cfg, _ := parsed(t, text.String())
 			_, onHost := startRequest(cfg)
-			_, atAdmission := dockerkeys.CheckConfig(config)
+			decoded, _, atAdmission := taskconfig.Decode(config)
+			if atAdmission == nil {
+				_, atAdmission = decoded.Resolve(placementOf(cfg))
+			}
 			if (onHost == nil) != works || (atAdmission == nil) != works {
 				t.Errorf("%s: the driver says %v, and admission %v", fields, onHost, atAdmission)
 			}

@@ -21,7 +21,7 @@ import (
 func taskDevices(cfg *nomadpb.TaskConfig, named []string) (uuids []string, err error) {
 	var faults []error
 	visible, err := gpu.ParseVisible(cfg.DeviceEnv[gpu.VisibleEnv])
-	faults = append(faults, err, gpu.CheckUUIDs("devices", named))
+	faults = append(faults, err)
 	if _, ours := cfg.DeviceEnv[gpu.VisibleEnv]; len(cfg.Devices) > 0 || !ours && len(cfg.DeviceEnv) > 0 {
 		faults = append(faults, fmt.Errorf("resources.device: driver %q passes only NVIDIA GPUs on (got what another device plugin hands out: %q)",
 			Name, slices.Sorted(maps.Keys(cfg.DeviceEnv))))

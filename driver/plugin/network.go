@@ -3,7 +3,6 @@ package plugin
 import (
 	"cmp"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,26 +13,13 @@ import (
 	"github.com/joulecloud/joule/driver/nofollow"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // inGroup says whether the task is in a network namespace that Nomad made for
 // its group.
 func inGroup(cfg *nomadpb.TaskConfig) bool {
 	return cfg.NetworkIsolationSpec != nil && cfg.NetworkIsolationSpec.Mode == nomadpb.NetworkIsolationSpec_GROUP
-}
-
-// besideTask says whether the job wants the network of another task of its group, in
-// Podman's words ("task:db") or Docker's ("container:db-${NOMAD_ALLOC_ID}"). They share
-// the group's, or the host's.
-func besideTask(cfg *nomadpb.TaskConfig, mode string) (bool, error) {
-	if strings.HasPrefix(mode, "task:") {
-		return true, nil
-	}
-	container, ok := strings.CutPrefix(mode, "container:")
-	if ok && !strings.HasSuffix(container, "-"+cfg.AllocId) {
-		return false, fmt.Errorf("network_mode: tasks share a network with those of their own group (container:TASK-${NOMAD_ALLOC_ID}), not with others (got %q)", mode)
-	}
-	return ok, nil
 }
 
 // hostsConfig is the name of a task that isn't on the host's network, and its
@@ -52,7 +38,7 @@ func hostsConfig(cfg *nomadpb.TaskConfig) *nomadpb.HostsConfig {
 // network or its job adds to that, and /etc/resolv.conf, where the job has one, and
 // returns their mounts.
 func networkFiles(cfg *nomadpb.TaskConfig, none bool) ([]hostapi.Mount, error) {
-	var tc TaskConfig
+	var tc taskconfig.Config
 	if err := nomadplugin.Decode(cfg.MsgpackDriverConfig, &tc); err != nil {
 		return nil, fmt.Errorf("decode task config: %w", err)
 	}
@@ -77,7 +63,7 @@ func networkFiles(cfg *nomadpb.TaskConfig, none bool) ([]hostapi.Mount, error) {
 		}
 		mounts = append(mounts, hostapi.Mount{HostPath: path, TaskPath: hostHosts})
 	}
-	dns := tc.dns(cfg.Dns)
+	dns := dnsOf(&tc, cfg.Dns)
 	if dns == nil {
 		return mounts, nil
 	}
@@ -140,7 +126,7 @@ func writeHosts(path, names string, extra []string) error {
 		return err
 	}
 	for _, h := range extra {
-		name, address, err := extraHost(h)
+		name, address, err := taskconfig.ExtraHost(h)
 		if err != nil {
 			return err
 		}
@@ -149,19 +135,10 @@ func writeHosts(path, names string, extra []string) error {
 	return os.WriteFile(path, []byte(names), 0o644)
 }
 
-// extraHost reads one of extra_hosts: "db:10.0.0.7".
-func extraHost(text string) (name, address string, err error) {
-	name, address, _ = strings.Cut(text, ":")
-	if name == "" || strings.ContainsAny(name, " \t\n#") || net.ParseIP(address) == nil {
-		return "", "", fmt.Errorf("must be a name and an address such as \"db:10.0.0.7\" (got %q)", text)
-	}
-	return name, address, nil
-}
-
-// dns is what the job's config says of DNS, and what the group's network says where that
+// dnsOf is what the job's config says of DNS, and what the group's network says where that
 // leaves something open; nil: neither says anything.
-func (k *PeerKeys) dns(group *nomadpb.DNSConfig) *nomadpb.DNSConfig {
-	own := nomadpb.DNSConfig{Servers: slices.Concat(k.DNSServers, k.DNS), Searches: k.DNSSearchDomains, Options: k.DNSOptions}
+func dnsOf(c *taskconfig.Config, group *nomadpb.DNSConfig) *nomadpb.DNSConfig {
+	own := nomadpb.DNSConfig{Servers: slices.Concat(c.DNSServers, c.DNS), Searches: c.DNSSearchDomains, Options: c.DNSOptions}
 	if len(own.Servers)+len(own.Searches)+len(own.Options) == 0 {
 		return group
 	}

@@ -13,14 +13,15 @@ import (
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // parsed is a task whose config block is as in a job file.
-func parsed(t *testing.T, config string) (*nomadpb.TaskConfig, TaskConfig) {
+func parsed(t *testing.T, config string) (*nomadpb.TaskConfig, taskconfig.Config) {
 	t.Helper()
-	var tc TaskConfig
+	var tc taskconfig.Config
 	agenttest.Parse(t, taskConfigSpec(), config, &tc)
-	cfg := task(t, tc)
+	cfg := agenttest.Task(t, "sleep", &tc)
 	cfg.AllocDir = "/n/a"
 	return cfg, tc
 }
@@ -67,9 +68,7 @@ func TestPeersKeys(t *testing.T) {
 		labels {
 			app = "web"
 		}
-		sysctl {
-			a = "1"
-		}
+		sysctl = [{ "kernel.shmmni" = "1" }]
 		storage_opt {
 			size = "40G"
 		}
@@ -97,7 +96,7 @@ func TestPeersKeys(t *testing.T) {
 			{HostPath: "/n/a/sleep/secrets/token", TaskPath: "/etc/token", ReadOnly: true},
 		},
 		Tmpfs:    []hostapi.Tmpfs{{TaskPath: "/tmp"}, {TaskPath: "/var/cache", Bytes: 64 << 20, Mode: 0o755}, {TaskPath: "/run/x", Bytes: 1000, Mode: 0o700}},
-		ShmBytes: 128 << 20, Groups: []string{"video", "44"}, Labels: map[string]string{"app": "web"}, Sysctls: map[string]string{"a": "1"},
+		ShmBytes: 128 << 20, Groups: []string{"video", "44"}, Labels: map[string]string{"app": "web"}, Sysctls: map[string]string{"kernel.shmmni": "1"},
 		Init: true, Stdin: true, Terminal: true, OOMScoreAdj: 100, CPUPeriodUs: 50000, ForcePull: true,
 		Login: &hostapi.Login{Username: "ada", Password: "secret", Server: "r.example", Optional: true},
 	}
@@ -129,7 +128,7 @@ func TestDockerVolumes(t *testing.T) {
 	if err != nil || !cmp.Equal(got.Volumes, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
-	if hint := tc.volumeLifetimeHint(); !strings.Contains(hint, `Volumes ["grafana" "empty"] last as long as this allocation`) {
+	if hint := volumeLifetimeHint(&tc); !strings.Contains(hint, `Volumes ["grafana" "empty"] last as long as this allocation`) {
 		t.Errorf("got %q", hint)
 	}
 	for source, want := range map[string]string{"": "must be the volume's name", "../x": "must be the volume's name", "/srv/x": `a path takes type = "bind"`} {
@@ -247,7 +246,7 @@ func TestPorts(t *testing.T) {
 		if told := hints(cfg, req); len(told) > 0 != (tt.host && tt.hint != "") {
 			t.Errorf("%s: the job is told %q", name, told)
 		}
-		if got := unmappedPortsHint(portsOf(cfg, tc.PortMap.all())); !strings.Contains(got, tt.hint) || (got == "") != (tt.hint == "") {
+		if got := unmappedPortsHint(portsOf(cfg, taskconfig.Merge(tc.PortMap))); !strings.Contains(got, tt.hint) || (got == "") != (tt.hint == "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.hint)
 		}
 	}

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // port is a port that Nomad has reserved for a task or its group.
@@ -51,23 +51,9 @@ func publishedPorts(cfg *nomadpb.TaskConfig) (out []hostapi.Port) {
 	return out
 }
 
-// checkPorts compares the ports that a job's config names with those that its network
-// blocks have.
-func checkPorts(named []string, portMap map[string]int, ports []port, group bool) error {
+// checkPortMap refuses a port_map that comes too late: Nomad has mapped the ports of a group's network. Admission converts it.
+func checkPortMap(ports []port, group bool) error {
 	var faults []error
-	known := func(label string) bool {
-		return slices.ContainsFunc(ports, func(p port) bool { return p.label == label })
-	}
-	for i, label := range named {
-		if !known(label) {
-			faults = append(faults, fmt.Errorf("ports[%d]: no port of that name in the group's network block (got %q)", i, label))
-		}
-	}
-	for _, label := range slices.Sorted(maps.Keys(portMap)) {
-		if !known(label) {
-			faults = append(faults, fmt.Errorf("port_map: no port of that name in the group's network block (got %q)", label))
-		}
-	}
 	for _, p := range ports {
 		if group && p.fromPortMap {
 			faults = append(faults, fmt.Errorf("port_map: in a group with a network of its own, write port %q { to = %d } there", p.label, p.to))
@@ -96,13 +82,28 @@ func unmappedPortsHint(ports []port) string {
 
 // hints returns notices about behaviour of a started task that may surprise its customer.
 func hints(cfg *nomadpb.TaskConfig, req *hostapi.StartRequest) []string {
-	var tc TaskConfig
+	var tc taskconfig.Config
 	if err := nomadplugin.Decode(cfg.MsgpackDriverConfig, &tc); err != nil {
 		return nil // startRequest has told of it
 	}
-	out := []string{tc.volumeLifetimeHint()}
+	out := []string{volumeLifetimeHint(&tc)}
 	if req.NetworkHost && tc.NetworkMode != "host" { // a job that asks for the host's network needs no hint
-		out = append(out, unmappedPortsHint(portsOf(cfg, tc.PortMap.all())))
+		out = append(out, unmappedPortsHint(portsOf(cfg, taskconfig.Merge(tc.PortMap))))
 	}
 	return slices.DeleteFunc(out, func(s string) bool { return s == "" })
+}
+
+// volumeLifetimeHint warns that named volumes last only as long as the allocation. It
+// returns "" if the job has none.
+func volumeLifetimeHint(c *taskconfig.Config) string {
+	var names []string
+	for _, m := range slices.Concat(c.Mount, c.Mounts) {
+		if m.Type == "" || m.Type == "volume" {
+			names = append(names, m.Source)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("Volumes %q last as long as this allocation: with ephemeral_disk { sticky = true } in the group, a replacement on the same host keeps them. Nothing moves them to another host", names)
 }

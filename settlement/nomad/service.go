@@ -82,7 +82,7 @@ func serviceOf(g *api.TaskGroup, t *api.Task) (*Service, error) {
 	}
 	active, _ := wholeNumber(pool["active"])
 	s.Active, s.Scaling = uint16(min(max(active, 0), slotsMax)), scaling
-	s.Group, s.Start = *g.Name, min(startTime(g), waitMost)
+	s.Group, s.Start = valueOr(g.Name, ""), min(startTime(g), waitMost)
 	return s, nil
 }
 

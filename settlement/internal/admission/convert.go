@@ -12,7 +12,7 @@ import (
 	"github.com/go-viper/mapstructure/v2"
 	"github.com/hashicorp/nomad/api"
 
-	"github.com/joulecloud/joule/internal/dockerkeys"
+	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
 // Convert rewrites what a job has written for Docker, Podman or Consul, whichever of those drivers or ours it names,
@@ -98,7 +98,7 @@ func (c *conversion) convertGroup() error {
 // checkDockerConfig refuses the keys with which the task would fail on every host.
 func (c *conversion) checkDockerConfig(prefix string, task *api.Task) error {
 	var keys struct {
-		dockerkeys.OtherKeys `codec:",squash"`
+		taskconfig.OtherKeys `codec:",squash"`
 
 		Volumes []string
 		Mount   []struct{ Type, Source string }
@@ -114,7 +114,7 @@ func (c *conversion) checkDockerConfig(prefix string, task *api.Task) error {
 	if err := decodeConfig(config, &keys); err != nil {
 		return err
 	}
-	if err := dockerkeys.Check(&keys.OtherKeys); err != nil {
+	if err := taskconfig.CheckOtherKeys(&keys.OtherKeys); err != nil {
 		return refuse("config", "%.2000v", err)
 	}
 	var field, hostPath string

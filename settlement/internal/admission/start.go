@@ -42,6 +42,9 @@ type site struct {
 	task     *api.Task // nil outside of one
 	field    string
 	warnings *[]string
+
+	variables []variables // of the blocks around it
+	sequences *int        // how many of the job's checkVariables has read
 }
 
 func (at *site) warn(format string, args ...any) {
@@ -50,7 +53,7 @@ func (at *site) warn(format string, args ...any) {
 
 // MakeStartable applies startRules to a job that has passed Admit, and returns their warnings. Its error is a *Refusal.
 func MakeStartable(job *api.Job) (warnings []string, _ error) {
-	err := visit(site{warnings: &warnings}, "", reflect.ValueOf(job))
+	err := visit(site{warnings: &warnings, sequences: new(0)}, "", reflect.ValueOf(job))
 	return warnings, err
 }
 
@@ -73,6 +76,7 @@ func visit(at site, prefix string, v reflect.Value) error {
 	} else if task, isTask := block.(*api.Task); isTask {
 		at.task = task
 	}
+	at.variables = append(slices.Clip(at.variables), variablesOf(block))
 	if name := reflect.Indirect(v.FieldByName("Name")); name.IsValid() && prefix != "" {
 		prefix = within(strings.TrimSuffix(prefix, ": "), name.String())
 	}
@@ -180,11 +184,15 @@ func warnOfInsecure(at *site, artifact *api.TaskArtifact) error {
 	return nil
 }
 
+// mayHaveFiles reports whether the task's directory can have files before its templates are rendered.
+func (at *site) mayHaveFiles() bool {
+	return len(at.task.Artifacts) > 0 || at.task.DispatchPayload != nil || value(value(at.group.EphemeralDisk).Sticky)
+}
+
 // checkTemplateSource refuses a file that nothing can have put into the task's new directory.
 func checkTemplateSource(at *site, template *api.Template) error {
 	source, _ := confinement.TaskPath(value(template.SourcePath)) // Admit has checked it
-	mayExist := len(at.task.Artifacts) > 0 || at.task.DispatchPayload != nil || value(value(at.group.EphemeralDisk).Sticky) ||
-		strings.HasPrefix(source, "../") || strings.Contains(source, "${")
+	mayExist := at.mayHaveFiles() || strings.HasPrefix(source, "../") || strings.Contains(source, "${")
 	if source != "." && !mayExist {
 		return fmt.Errorf(`no host has this file (got %.100q): write data = file("%.64s"), or download it as an artifact`, source, path.Base(source))
 	}

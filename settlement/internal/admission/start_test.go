@@ -150,10 +150,10 @@ func TestAJobThatPassesCanStart(t *testing.T) {
 		task(`,"args":"x"`, ""):            `config: args: must be a list(string) (got "x")`,
 		task(`,"command":["x"]`, ""):       "config: command: must be one string",
 		task(`,"init":"yes"`, ""):          `config: init: must be a bool (got "yes")`,
-		task(`,"secrets":["KEY=a b"]`, ""): "config: secrets: KEY= must be followed by a secret's name",
+		task(`,"secrets":["KEY=a b"]`, ""): "config: secrets[0]: KEY= must be followed by a secret's name",
 		task(`,"auth_secret":"a:b"`, ""):   "config: auth_secret: want 1 to 100",
 		task(`,"budget":"-3"`, ""):         `refused: group "web": task "app": config: budget`,
-		task(`,"ports":["db"]`, ""):        `config: ports: must name a port in the group's network block (got "db")`,
+		task(`,"ports":["db"]`, ""):        `config: ports[0]: no port of that name in the group's network block (got "db")`,
 		task(`,"runtime":"nvidia"`, ""):    `config: runtime: "nvidia" gives no GPU`,
 		task(`,"runtime":"nvidia"`, `,"Resources":{"Devices":[{"Name":"gpu"}],"MemoryMB":4096}`): "",
 		task(`,"memory_hard_limit":512`, ""):                                                     "config: memory_hard_limit: must be at most the task's memory of 300",
@@ -162,7 +162,7 @@ func TestAJobThatPassesCanStart(t *testing.T) {
 		task(`,"sysctl":[{"net.core.somaxconn":1024}]`, ""):                                      "",
 
 		task(args("echo ${HOME}"), ""):                                            `config: args: the Nomad client would fail to evaluate "${HOME}"`,
-		task(args("echo ${A:-b}"), `,"Env":{"A":"a"}`):                            `evaluate "${A:"`,
+		task(args("echo ${A:-b}"), `,"Env":{"A":"a"}`):                            `evaluate "${A:-b}"`,
 		task(args("curl -w %{http_code}"), ""):                                    `evaluate "%{http_code}"`,
 		task(args("echo ${A}"), `,"Env":{"A":"a"}`):                               "",
 		task(args("echo ${A}"), `,"Templates":[{"Envvars":true}]`):                "",
@@ -184,9 +184,9 @@ func TestAJobThatPassesCanStart(t *testing.T) {
 		`"Networks":[{"Mode":"bridge","DynamicPorts":[{"HostNetwork":"lan"}]}],` + task("", ""): `host_network: the job waits`,
 		`"Networks":[{"Mode":"none"}],` + task("", ""):                                          `"network_mode":"none"`,
 		`"Networks":[{"Mode":"none","DynamicPorts":[{}]}],` + task("", ""):                      `"RTarget":"\u003c 1.11.0"`,
-		bridge + task(`,"network_mode":"none"`, ""):                                             `config: network_mode: can't be "none"`,
+		bridge + task(`,"network_mode":"none"`, ""):                                             `config: network_mode: must be left out in a group with a network of its own (got "none")`,
 		port + task("", ""): "${attr.driver.joule.host_network}",
-		port + task(`,"pool":[{"active":1}],"service":[{"port":80}]`, ""): "config: service: needs a network of the task's own",
+		port + task(`,"pool":[{"active":1}],"service":[{"port":80}]`, ""): "config: service: users reach a task in a network of its own",
 	} {
 		job := jobWithGroup(t, given)
 		if _, err := Admit(job, DefaultPolicy()); err != nil {

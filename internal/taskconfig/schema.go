@@ -1,4 +1,4 @@
-package dockerkeys
+package taskconfig
 
 import "github.com/joulecloud/joule/settlement/dimension"
 
@@ -15,8 +15,8 @@ const (
 	Map    = "map"    // it has any keys, with strings
 )
 
-// Config has the keys of a task's config: our own, and those of Nomad's docker and podman drivers in the forms that they take there.
-var Config = keys(byType{
+// Schema has the keys of a task's config: our own, and those of Nomad's docker and podman drivers in the forms that they take there.
+var Schema = keys(byType{
 	"string": {
 		"image", "image_pull_timeout", "command", "runtime", "network_mode", "work_dir", "budget", "auth_secret", "log_keep",
 		"apparmor_profile", "arch", "cgroupns", "cpuset_cpus", "hostname", "init_path", "ipc_mode", "ipv4_address", "ipv6_address", "isolation",

@@ -1,18 +1,15 @@
-package plugin
+package taskconfig
 
 import (
 	"errors"
 	"fmt"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/driver/nomadplugin"
-	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
+	"github.com/joulecloud/joule/internal/linuxnames"
 )
 
 // MountKey is a mount block.
@@ -39,28 +36,39 @@ type MountKey struct {
 	AuthSecret string    `codec:"auth_secret"`
 }
 
-// volumeDirs are a task's directories on the host.
-type volumeDirs struct{ task, alloc, local, secrets string }
-
-func dirsOf(cfg *nomadpb.TaskConfig) volumeDirs {
-	d := nomadplugin.DirsOf(cfg)
-	return volumeDirs{task: d.Task, alloc: d.Alloc, local: d.Local, secrets: d.Secrets}
-}
+// Dirs are a task's directories on the host.
+type Dirs struct{ Task, Alloc, Local, Secrets string }
 
 // hostPath resolves a mount's source to a path on the host. A relative path is below the
 // task's directory. A path as the task sees it, such as ${NOMAD_TASK_DIR}, maps to the same
 // directory on the host. Any other path is the host's, and hostd checks it against the
 // supplier's allow_paths.
-func (d volumeDirs) hostPath(source string) string {
-	for at, dir := range map[string]string{"/alloc": d.alloc, "/local": d.local, "/secrets": d.secrets} {
+func (d Dirs) hostPath(source string) string {
+	for at, dir := range map[string]string{"/alloc": d.Alloc, "/local": d.Local, "/secrets": d.Secrets} {
 		if rest, ok := strings.CutPrefix(path.Clean(source), at); ok && (rest == "" || rest[0] == '/') {
-			return filepath.Join(dir, rest)
+			return path.Join(dir, rest)
 		}
 	}
 	if path.IsAbs(source) {
 		return path.Clean(source)
 	}
-	return filepath.Join(d.task, source)
+	return path.Join(d.Task, source)
+}
+
+// nomadPrivate lists the entries of a task's directory that a job may not mount, since
+// Nomad hides their content from the task.
+var nomadPrivate = []string{"private", "hosts", "resolv.conf"}
+
+// CheckSource refuses a clean path on the host that is the task's directory, or Nomad's part of it.
+func CheckSource(taskDir, source string) error {
+	rel, inside := strings.CutPrefix(source, taskDir+"/")
+	first, _, _ := strings.Cut(rel, "/")
+	if source == taskDir {
+		rel = "."
+	} else if !inside || !slices.Contains(nomadPrivate, first) {
+		return nil
+	}
+	return fmt.Errorf("volumes: of the task's directory, only what is in it can be mounted, and not %q (got %q)", nomadPrivate, rel)
 }
 
 // dockerVolumes is where named volumes are kept in the group's shared directory. A sticky
@@ -74,8 +82,8 @@ var volumeName = regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9_.-]*$`)
 
 // dockerVolume converts a named volume. It belongs to the group and, as with Docker,
 // survives a restart of the task.
-func (m *MountKey) dockerVolume(dirs volumeDirs) (hostapi.Volume, error) {
-	v := hostapi.Volume{HostPath: filepath.Join(dirs.alloc, dockerVolumes, m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly, Make: true, Fill: true}
+func (m *MountKey) dockerVolume(dirs Dirs) (Volume, error) {
+	v := Volume{HostPath: path.Join(dirs.Alloc, dockerVolumes, m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly, Make: true, Fill: true}
 	if o := m.Volume; o != nil {
 		v.Fill = !o.NoCopy
 		if d := o.Driver; d != nil && (d.Name != "" && d.Name != "local" || d.Options != nil) {
@@ -88,31 +96,16 @@ func (m *MountKey) dockerVolume(dirs volumeDirs) (hostapi.Volume, error) {
 	return v, nil
 }
 
-// volumeLifetimeHint warns that named volumes last only as long as the allocation. It
-// returns "" if the job has none.
-func (k *PeerKeys) volumeLifetimeHint() string {
-	var names []string
-	for _, m := range slices.Concat(k.Mount, k.Mounts) {
-		if m.Type == "" || m.Type == "volume" {
-			names = append(names, m.Source)
-		}
-	}
-	if len(names) == 0 {
-		return ""
-	}
-	return fmt.Sprintf("Volumes %q last as long as this allocation: with ephemeral_disk { sticky = true } in the group, a replacement on the same host keeps them. Nothing moves them to another host", names)
-}
-
 // volumeModes are the options that may follow a volume. Only the access mode has an effect.
 // Propagation doesn't matter, since tasks can't mount.
 var volumeModes = []string{"", "rw", "ro", "z", "Z", "U", "nocopy", "cached", "delegated", "consistent",
 	"private", "rprivate", "slave", "rslave", "shared", "rshared", "bind", "rbind", "exec", "nosuid", "nodev"}
 
 // jobVolumes converts the volumes key and the bind and volume mount blocks.
-func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
-	var out []hostapi.Volume
+func (k *PeerKeys) jobVolumes(dirs Dirs) ([]Volume, error) {
+	var out []Volume
 	var faults []error
-	add := func(field string, v hostapi.Volume) {
+	add := func(field string, v Volume) {
 		if !path.IsAbs(v.TaskPath) {
 			faults = append(faults, fmt.Errorf("%s: the path in the task must be absolute (got %q)", field, v.TaskPath))
 			return
@@ -129,7 +122,7 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 			faults = append(faults, fmt.Errorf("%s: must be \"local/path:/path/in/task\" (got %q)", field, text))
 			continue
 		}
-		v := hostapi.Volume{HostPath: dirs.hostPath(parts[0]), TaskPath: parts[1], Make: true}
+		v := Volume{HostPath: dirs.hostPath(parts[0]), TaskPath: parts[1], Make: true}
 		if len(parts) == 3 {
 			for mode := range strings.SplitSeq(parts[2], ",") {
 				if !slices.Contains(volumeModes, mode) {
@@ -156,19 +149,19 @@ func (k *PeerKeys) jobVolumes(dirs volumeDirs) ([]hostapi.Volume, error) {
 		case m.Source == "":
 			faults = append(faults, fmt.Errorf("%s: a bind mount must have a source, such as \"local/conf\"", field))
 		default:
-			add(field, hostapi.Volume{HostPath: dirs.hostPath(m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly})
+			add(field, Volume{HostPath: dirs.hostPath(m.Source), TaskPath: m.Target, ReadOnly: m.ReadOnly})
 		}
 	}
 	return out, errors.Join(faults...)
 }
 
 // jobTmpfs converts the tmpfs key and the tmpfs mount blocks.
-func (k *PeerKeys) jobTmpfs() ([]hostapi.Tmpfs, error) {
-	var out []hostapi.Tmpfs
+func (k *PeerKeys) jobTmpfs() ([]Tmpfs, error) {
+	var out []Tmpfs
 	var faults []error
 	for i, text := range k.Tmpfs {
 		at, options, _ := strings.Cut(text, ":")
-		m := hostapi.Tmpfs{TaskPath: at}
+		m := Tmpfs{TaskPath: at}
 		err := error(nil)
 		for o := range strings.SplitSeq(options, ",") {
 			switch name, value, _ := strings.Cut(o, "="); name {
@@ -198,11 +191,31 @@ func (k *PeerKeys) jobTmpfs() ([]hostapi.Tmpfs, error) {
 		if m.Source != "" || !path.IsAbs(m.Target) {
 			faults = append(faults, fmt.Errorf("mount[%d]: a tmpfs has an absolute target and no source (got %q and %q)", i, m.Target, m.Source))
 		}
-		t := hostapi.Tmpfs{TaskPath: m.Target}
+		t := Tmpfs{TaskPath: m.Target}
 		if m.Tmpfs != nil {
 			t.Bytes, t.Mode = m.Tmpfs.Bytes, m.Tmpfs.Mode
 		}
 		out = append(out, t)
 	}
 	return out, errors.Join(faults...)
+}
+
+// checkMounts refuses the sources and targets that no host mounts.
+func checkMounts(s *Settings, dirs Dirs) (faults []error) {
+	checkTarget := func(field, target string) {
+		if linuxnames.IsSystemPath(target) {
+			faults = append(faults, fmt.Errorf("%s: would cover the task's own /, /dev, /proc or /sys: choose another target (got %q)", field, target))
+		}
+	}
+	for _, v := range s.Volumes {
+		faults = append(faults, CheckSource(dirs.Task, v.HostPath))
+		checkTarget("volumes", v.TaskPath)
+	}
+	for _, m := range s.Tmpfs {
+		checkTarget("tmpfs", m.TaskPath)
+	}
+	for _, m := range s.Models {
+		checkTarget("mount", m.TaskPath)
+	}
+	return faults
 }

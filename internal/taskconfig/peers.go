@@ -1,4 +1,4 @@
-package plugin
+package taskconfig
 
 import (
 	"errors"
@@ -7,16 +7,13 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-
-	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/dockerkeys"
 )
 
 // PeerKeys are the keys of Nomad's docker and podman drivers that a job may bring along,
 // with the meaning that they have there.
 type PeerKeys struct {
-	Ports   []string    `codec:"ports"`
-	PortMap blocks[int] `codec:"port_map"`
+	Ports   []string         `codec:"ports"`
+	PortMap []map[string]int `codec:"port_map"`
 
 	Volumes      []string   `codec:"volumes"`
 	VolumeDriver string     `codec:"volume_driver"`
@@ -32,13 +29,13 @@ type PeerKeys struct {
 	DNSSearchDomains []string `codec:"dns_search_domains"`
 	DNSOptions       []string `codec:"dns_options"`
 
-	Interactive bool           `codec:"interactive"`
-	TTY         bool           `codec:"tty"`
-	Init        bool           `codec:"init"`
-	GroupAdd    []string       `codec:"group_add"`
-	Labels      blocks[string] `codec:"labels"`
-	Sysctl      blocks[string] `codec:"sysctl"`
-	WorkingDir  string         `codec:"working_dir"` // podman's name of work_dir
+	Interactive bool                `codec:"interactive"`
+	TTY         bool                `codec:"tty"`
+	Init        bool                `codec:"init"`
+	GroupAdd    []string            `codec:"group_add"`
+	Labels      []map[string]string `codec:"labels"`
+	Sysctl      []map[string]string `codec:"sysctl"`
+	WorkingDir  string              `codec:"working_dir"` // podman's name of work_dir
 
 	Auth         *AuthKey `codec:"auth"`
 	AuthSoftFail bool     `codec:"auth_soft_fail"`
@@ -53,9 +50,6 @@ type PeerKeys struct {
 
 	OtherKeys
 }
-
-// OtherKeys are the Docker and Podman keys that a supplier's host can't honour.
-type OtherKeys dockerkeys.OtherKeys
 
 // AuthKey is a login for the image's registry.
 type AuthKey struct {
@@ -112,7 +106,7 @@ func (k *PeerKeys) validate(image string) error {
 		}
 	}
 	for i, h := range k.ExtraHosts {
-		if _, _, err := extraHost(h); err != nil {
+		if _, _, err := ExtraHost(h); err != nil {
 			bad("extra_hosts[%d]: %w", i, err)
 		}
 	}
@@ -122,10 +116,10 @@ func (k *PeerKeys) validate(image string) error {
 	if l := k.Logging; l != nil && !l.isNomads() && !l.isNone() {
 		bad("logging: a task's log goes to Nomad (nomad alloc logs): leave this out, or have a task beside it send on what is in /alloc/logs (got %q)", l.name())
 	}
-	_, volumesErr := k.jobVolumes(volumeDirs{})
+	_, volumesErr := k.jobVolumes(Dirs{})
 	_, tmpfsErr := k.jobTmpfs()
 	_, modelsErr := k.jobModels()
-	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, dockerkeys.Check((*dockerkeys.OtherKeys)(&k.OtherKeys)))...)
+	return errors.Join(append(faults, volumesErr, tmpfsErr, modelsErr, CheckOtherKeys(&k.OtherKeys))...)
 }
 
 func (l *LoggingKey) name() string {
@@ -145,67 +139,6 @@ func (l *LoggingKey) isNomads() bool {
 }
 
 func (l *LoggingKey) isNone() bool { return l.name() == "none" }
-
-// applyTo copies the keys' settings into a request for hostd. The keys must be valid.
-func (k *PeerKeys) applyTo(req *hostapi.StartRequest, dirs volumeDirs) error {
-	var err error
-	if req.Volumes, err = k.jobVolumes(dirs); err != nil {
-		return err
-	}
-	if req.Tmpfs, err = k.jobTmpfs(); err != nil {
-		return err
-	}
-	if req.Models, err = k.jobModels(); err != nil {
-		return err
-	}
-	if req.ShmBytes, err = parseSize(k.ShmSize); err != nil {
-		return err
-	}
-	req.Groups, req.Labels, req.Sysctls = k.GroupAdd, k.Labels.all(), k.Sysctl.all()
-	req.Init, req.Stdin, req.Terminal, req.OOMScoreAdj, req.CPUPeriodUs = k.Init, k.Interactive, k.TTY, k.OOMScoreAdj, k.CPUPeriod
-	req.ForcePull = k.ForcePull
-	if a := k.Auth; a != nil && a.Username != "" {
-		req.Login = &hostapi.Login{Username: a.Username, Password: a.Password, Server: a.Server, Optional: k.AuthSoftFail}
-	}
-	if req.WorkDir == "" {
-		req.WorkDir = k.WorkingDir
-	}
-	// As people write it for Docker and Podman.
-	req.Image = strings.TrimPrefix(strings.TrimPrefix(req.Image, "https://"), "docker://")
-	if k.Load != "" {
-		name := req.Image
-		for _, hub := range []string{"docker.io/", "library/"} { // docker save leaves them out
-			name = strings.TrimPrefix(name, hub)
-		}
-		if i := strings.LastIndexByte(name, ':'); i < 0 || strings.ContainsRune(name[i:], '/') {
-			name += ":latest"
-		}
-		req.Image = "docker-archive:local/" + strings.TrimPrefix(k.Load, "/local/") + ":" + name
-	}
-	if l := k.Logging; l != nil && l.isNone() {
-		req.StdoutPath, req.StderrPath = "", ""
-	}
-	if size := k.StorageOpt["size"]; size != "" {
-		n, err := parseSize(size)
-		if err != nil {
-			return err
-		}
-		if mib := max(n>>20, 1); req.DiskLimit == 0 || mib < req.DiskLimit {
-			req.DiskLimit = mib
-		}
-	}
-	if req.MemoryMax == hostapi.NoLimit { // as Docker's driver has it, which leaves memory_hard_limit out then
-		return nil
-	}
-	if hard, most := k.MemoryHardLimit, max(req.MemoryMiB, req.MemoryMax); hard > most {
-		return fmt.Errorf("memory_hard_limit: must be at most what the task's resources have: write memory_max = %d there (got %d, memory is %d)", hard, hard, most)
-	} else if hard > 0 && hard < req.MemoryMiB {
-		return fmt.Errorf("memory_hard_limit: must be at least the task's memory of %d (got %d)", req.MemoryMiB, hard)
-	} else if hard > 0 {
-		req.MemoryMax = hard
-	}
-	return nil
-}
 
 var sizePattern = regexp.MustCompile(`^([0-9]+) ?([bkmgt]?)(i?b)?$`)
 

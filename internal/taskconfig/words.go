@@ -1,13 +1,13 @@
-package plugin
+package taskconfig
 
 import (
 	"fmt"
 	"maps"
 )
 
-// stringList converts a value that may be written as a list, a single string, or blocks
+// StringList converts a value that may be written as a list, a single string, or blocks
 // with a path (devices { host_path = "/dev/fuse" }). nil stays nil.
-func stringList(v any) []string {
+func StringList(v any) []string {
 	var list []any
 	switch v := v.(type) {
 	case nil:
@@ -33,10 +33,8 @@ func stringList(v any) []string {
 	return out
 }
 
-// blocks is a map that is written as one or more blocks of the same name. Later blocks win.
-type blocks[V any] []map[string]V
-
-func (b blocks[V]) all() map[string]V {
+// Merge returns a map that is written as one or more blocks of the same name. Later blocks win.
+func Merge[V any](b []map[string]V) map[string]V {
 	if len(b) == 0 {
 		return nil
 	}

@@ -1,6 +1,4 @@
-// Package dockerkeys lists the keys of a task's config, and the values of Nomad's docker and podman drivers that no Joule
-// host supports. The driver checks them when a task starts, and admission when a job is submitted.
-package dockerkeys
+package taskconfig
 
 import (
 	"errors"
@@ -51,8 +49,8 @@ const (
 var harmlessSecurity = []string{"no-new-privileges", "no-new-privileges=true", "no-new-privileges:true", "apparmor=unconfined", "apparmor:unconfined",
 	"label=disable", "label:disable", "seccomp=builtin"}
 
-// Check returns an error for each unsupported value, with what to write instead.
-func Check(k *OtherKeys) error {
+// CheckOtherKeys returns an error for each unsupported value, with what to write instead.
+func CheckOtherKeys(k *OtherKeys) error {
 	var faults []error
 	refuse := func(name string, got any, instead string) {
 		faults = append(faults, fmt.Errorf("%s: %s (got %v)", name, instead, got))
