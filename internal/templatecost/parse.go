@@ -51,6 +51,29 @@ func (t *Template) Functions() map[string]bool {
 	return called
 }
 
+// ConstantLines returns the whole lines that are in the template's output whatever its data is.
+func (t *Template) ConstantLines() (lines []string) {
+	root := t.trees[""]
+	if root == nil {
+		return nil
+	}
+	for i, node := range root.Root.Nodes {
+		text, isText := node.(*parse.TextNode)
+		if !isText {
+			continue
+		}
+		parts := strings.Split(string(text.Text), "\n")
+		for j, part := range parts {
+			begins := j > 0 || i == 0
+			ends := j < len(parts)-1 || i == len(root.Root.Nodes)-1
+			if begins && ends {
+				lines = append(lines, part)
+			}
+		}
+	}
+	return lines
+}
+
 func children(node parse.Node) []parse.Node {
 	switch node := node.(type) {
 	case *parse.ListNode:

@@ -27,6 +27,8 @@ var startRules = map[string]func(at *site, block any) error{
 	"Task.KillSignal":             on(checkKillSignal),
 	"TaskArtifact.Chown":          on(dropChown),
 	"TaskArtifact.GetterInsecure": on(warnOfInsecure),
+	"Template.DestPath":           on(checkTemplateDestination),
+	"Template.Envvars":            on(checkEnvTemplate),
 	"Template.SourcePath":         on(checkTemplateSource),
 	"VolumeMount.PropagationMode": on(checkPropagation),
 }
@@ -187,6 +189,36 @@ func warnOfInsecure(at *site, artifact *api.TaskArtifact) error {
 // mayHaveFiles reports whether the task's directory can have files before its templates are rendered.
 func (at *site) mayHaveFiles() bool {
 	return len(at.task.Artifacts) > 0 || at.task.DispatchPayload != nil || value(value(at.group.EphemeralDisk).Sticky)
+}
+
+// nomadDirs are the directories that the Nomad client makes, from the task's own.
+var nomadDirs = []string{".", "local", "secrets", "private", "tmp", "../alloc", "../alloc/data", "../alloc/logs", "../alloc/tmp"}
+
+func checkTemplateDestination(_ *site, template *api.Template) error {
+	written := value(template.DestPath)
+	destination, _ := confinement.TaskPath(written) // Admit has checked it
+	if written != "" && slices.Contains(nomadDirs, destination) {
+		return fmt.Errorf(`is a directory (got %.100q): name a file, such as "local/app.conf"`, written)
+	}
+	return nil
+}
+
+// checkEnvTemplate refuses a line at which the Nomad client would stop reading the rendered variables.
+func checkEnvTemplate(_ *site, template *api.Template) error {
+	if !value(template.Envvars) {
+		return nil
+	}
+	parsed, err := parseTemplate(template)
+	if err != nil {
+		return nil // Admit has passed it as too long to be checked
+	}
+	for _, line := range parsed.ConstantLines() {
+		line = strings.TrimSpace(line)
+		if line != "" && line[0] != '#' && !strings.Contains(line, "=") {
+			return fmt.Errorf("each line of the data must be NAME=VALUE or a # comment (got %.32q): write a value with several lines by toJSON", line)
+		}
+	}
+	return nil
 }
 
 // checkTemplateSource refuses a file that nothing can have put into the task's new directory.

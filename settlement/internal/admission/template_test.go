@@ -104,3 +104,27 @@ func TestTemplatesOfAJobShareOneBound(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestTemplatesThatNoHostRendersAreRefused(t *testing.T) {
+	template := func(destination, data string) string {
+		return tasksWith("joule", `"image":"a"`, fmt.Sprintf(`,"Templates":[{"DestPath":%q,"EmbeddedTmpl":%q,"Envvars":true}]`, destination, data))
+	}
+	for given, want := range map[string]string{
+		template("local", ""):                   `template: destination: is a directory (got "local")`,
+		template("secrets/", ""):                "is a directory",
+		template("${NOMAD_TASK_DIR}", ""):       "is a directory",
+		template("${NOMAD_ALLOC_DIR}/data", ""): "is a directory",
+		template("local/conf/", ""):             "",
+
+		template("e", "A=1\nB\n"):                                      `template: env: each line of the data must be NAME=VALUE or a # comment (got "B")`,
+		template("e", "export A"):                                      `(got "export A")`,
+		template("e", "A={{ env \"X\" }}\nB: 2\nC={{ 1 }}"):            `(got "B: 2")`,
+		template("e", "KEY=\"first\nsecond\"\n"):                       "each line",
+		template("e", "# a\n\n  A = 1\r\n"):                            "",
+		template("e", "A{{ \"=\" }}1\n{{ \"B=\" }}2"):                  "",
+		template("e", "{{ if false }}\nB\n{{ end }}"):                  "",
+		template("e", "A\n{{- \"=\" -}}\n1\nB{{/* a comment */}}=1\n"): "",
+	} {
+		wantRefusal(t, given, jobWithGroup(t, given), want)
+	}
+}
