@@ -176,6 +176,9 @@ func checkGroup(job *api.Job, group *api.TaskGroup, p Policy, templates *templat
 	if len(group.Volumes) > 0 && !p.AllowHostResources {
 		return refuse("volume", "a host's volumes aren't for rent here: use ephemeral_disk")
 	}
+	if err := checkHostNetwork(group, p); err != nil {
+		return err
+	}
 	if err := checkNetworks(group.Networks, p); err != nil {
 		return err
 	}
@@ -208,9 +211,6 @@ func checkTask(task *api.Task, ports []string, p Policy, templates *templatecost
 		return refuse("vault", "isn't supported: use `joule secret` or Nomad's variables")
 	case len(task.Secrets) > 0:
 		return refuse("secret", "isn't supported: use `joule secret` or Nomad's variables")
-	}
-	if mode, _ := task.Config["network_mode"].(string); mayBeHost(mode) && !p.AllowHostResources {
-		return refuse("config.network_mode", `the host's network isn't for rent here (got %.64q): give the group network { mode = "bridge" }`, mode)
 	}
 	if err := checkUlimits(task); err != nil {
 		return err

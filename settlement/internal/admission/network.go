@@ -8,6 +8,17 @@ import (
 	"github.com/hashicorp/nomad/api"
 )
 
+// checkHostNetwork comes before checkNetworks, since a bridge resolves the refusal of a static port too: Convert makes it dynamic.
+func checkHostNetwork(group *api.TaskGroup, p Policy) error {
+	for _, task := range group.Tasks {
+		if mode, _ := value(task).Config["network_mode"].(string); mayBeHost(mode) && !p.AllowHostResources {
+			return refuse(within("task", task.Name)+"config.network_mode", "the host's network and its static ports aren't for rent here (got %.64q): "+
+				"remove the line, and give the group network { mode = \"bridge\" } with `to` instead of `static` in its ports", mode)
+		}
+	}
+	return nil
+}
+
 func checkNetworks(networks []*api.NetworkResource, p Policy) error {
 	for _, network := range networks {
 		switch {
