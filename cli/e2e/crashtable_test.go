@@ -374,7 +374,8 @@ func (c *crashCell) check() {
 	if a.ClientStatus != api.AllocClientStatusComplete {
 		c.t.Errorf("the allocation is %s: %s", a.ClientStatus, taskEvents(a))
 	}
-	c.await("removed network", func() bool { return c.firewall() == "" && !exists("/var/run/netns/"+c.alloc) })
+	// Nomad 1.6 may leave the empty namespace, which hostd removes with the allocation's directory: see TestRealLeftNetwork.
+	c.await("removed network", func() bool { return c.firewall() == "" })
 	eventually(c.t, nomadWait, "closed leases", func() error {
 		leases := c.leases(c.t, c.alloc)
 		for _, l := range leases {
