@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -238,8 +239,13 @@ func (r *torture) checkNoCopyWasStopped() {
 // loseAllCopies cuts the power of both hosts after another load, as soon as the archive has caught up.
 func (r *torture) loseAllCopies() {
 	// The loss is measured from pgbench's last saved commit. Right after a start, that one may be from before the stop.
-	r.soonSees("^t\n$", "db", "connect", tortured,
-		"select count(*) > 0 from pgbench_history where mtime::timestamptz between pg_postmaster_start_time() and now() - interval '6 s'")
+	eventually(r.T, time.Minute, "6 s of pgbench's commits", func() error {
+		rows, err := r.db.Query(r.Context(), "select 1 from pgbench_history where mtime::timestamptz between pg_postmaster_start_time() and now() - interval '6 s' limit 1")
+		if err == nil && len(rows) == 0 {
+			err = errors.New("there are none")
+		}
+		return err
+	})
 	r.sql(tortured, "create table second_load (like loaded); "+fillSQL("second_load", 40))
 	copies := r.status().Copies
 	r.awaitSaved()
