@@ -34,6 +34,9 @@ func TestPackageLeavesAnOwnClientItsDrivers(t *testing.T) {
 			if got := d.exists("etc/nomad.d/joule-drivers.hcl"); err != nil || got != tc.isClosed {
 				t.Errorf("other drivers are disabled: %v, want %v (%v):\n%s", got, tc.isClosed, err, out)
 			}
+			if got := d.exists("var/lib/joule/plugin-links"); got != tc.isClosed {
+				t.Errorf("the plugin is linked: %v, want %v:\n%s", got, tc.isClosed, out)
+			}
 		})
 	}
 }

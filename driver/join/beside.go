@@ -2,6 +2,7 @@ package join
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -32,12 +33,16 @@ func (s *setup) chooseClient(ctx context.Context) error {
 	if refusal == nil || namesDriver("/etc/nomad.d") { // one hostd can't serve two clients
 		return refusal
 	}
+	if !exists(bundledNomad) { // from 1.7 on, all clients of a machine set the cores of the same cgroups
+		return errors.New("this machine has a Nomad of its own, and a second client needs the Nomad that comes with the package joule-host: " +
+			"install that package, or drain this node and add --replace-nomad")
+	}
 	s.client = nomadclient.Second
 	return nil
 }
 
 func isTaken(port string) bool {
-	listener, err := net.Listen("tcp", "127.0.0.1:"+port)
+	listener, err := net.Listen("tcp", ":"+port) // it fails if the port is taken on any address
 	if err != nil {
 		return true
 	}
@@ -74,7 +79,7 @@ func (s *setup) writeSecondUnit(ctx context.Context) error {
 	if s.client != nomadclient.Second || exists(s.client.DropIn()) {
 		return nil
 	}
-	s.Say("This machine's Nomad and its jobs stay as they are. To keep cores and memory for them, set `sell` in %s, and join again.", ConfigFile)
+	s.Say("This machine's Nomad and its jobs stay as they are. To keep cores, memory or GPUs for them, set `sell` in %s, and join again.", ConfigFile)
 	if err := s.put(s.client.UnitFile(), []byte(nomadUnitText), 0o644); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package join
 
 import (
 	"fmt"
+	"net"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -30,5 +31,14 @@ func TestAClientThatWasSetUpByHandIsRecognised(t *testing.T) {
 		if got := namesDriver(dir); got != want {
 			t.Errorf("%s: got %v", name, got)
 		}
+	}
+}
+
+func TestAPortIsTakenOnAnyAddress(t *testing.T) {
+	listener := testkit.Must(net.Listen("tcp", "127.0.0.2:0"))
+	defer func() { _ = listener.Close() }()
+	_, port, _ := net.SplitHostPort(listener.Addr().String())
+	if !isTaken(port) {
+		t.Error("a Nomad with another bind_addr is overlooked")
 	}
 }

@@ -148,8 +148,7 @@ func nomadProgram(ctx context.Context) string {
 
 func (s *setup) dropInText(ctx context.Context) []byte {
 	program := nomadProgram(ctx)
-	// From 1.7 on, all clients of a machine set the cores of the same cgroups.
-	if s.client == nomadclient.Second && exists(bundledNomad) {
+	if s.client == nomadclient.Second { // see chooseClient
 		program = bundledNomad
 	}
 	return []byte(strings.Replace(nomadDropInText, "@NOMAD@", program, 1))

@@ -38,7 +38,9 @@ func TestExistingNomad(t *testing.T) {
 	invitation := server.run("joule invite --supplier home-lab --cpu 0.04", token)
 	host.run("! joule join --replace-nomad "+invitation, "has tasks, which nothing would manage")
 	host.run("joule join "+invitation, "earned")
-	host.run("apt-get purge -y -q joule-host; ! ls /etc/systemd/system/joule-nomad*", "")
+	host.run("systemctl revert joule-nomad-client", "") // it removes the drop-in of joule join too
+	host.run("apt-get purge -y -q joule-host; systemctl is-enabled nomad; ! ls /etc/systemd/system/joule-nomad*", "")
+	host.run("! systemctl is-active joule-nomad-client", "")
 	shop.isManaged("the package's removal")
 	server.run("nomad job stop -detach shop", "")
 	host.await(findOwnTask+" || echo ended", "ended")
@@ -190,6 +192,8 @@ func tasksIgnoreTheUmask(server, host *machine) {
 func convertByHand(server, host *machine, own *ownJob) {
 	page := func(text string) string { return blockOf(host.T, manualPage, text) }
 	host.run("apt-get install -y -q --no-install-recommends ./joule_*.deb; systemctl restart nomad", "keeps its drivers")
+	host.run("! ls /opt/nomad/data/plugins/*", "")
+	host.run("! joule join "+server.run("joule invite --supplier home-lab --cpu 0.04", token), "the package joule-host")
 	own.isManaged("installing the package joule")
 
 	host.run(page("guard.conf"), "")

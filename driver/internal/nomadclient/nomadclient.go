@@ -22,8 +22,10 @@ var (
 
 // Find returns the client of the machine whose files are below root; "" is this machine.
 func Find(root string) Client {
-	if _, err := os.Stat(filepath.Join(root, Second.DropIn())); err == nil {
-		return Second
+	for _, path := range []string{Second.DropIn(), Second.UnitFile()} { // `systemctl revert` removes only the first
+		if _, err := os.Stat(filepath.Join(root, path)); err == nil {
+			return Second
+		}
 	}
 	return Only
 }
