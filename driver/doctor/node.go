@@ -88,8 +88,15 @@ func (e *examination) checkAllowlist() {
 		}
 	}
 	if len(files) > 0 && allowed != "joule" {
-		e.fail("other drivers", onlyJoule, "jobs with drivers other than joule can run here, unpaid: driver.allowlist in %s is %q", dir, allowed)
+		e.fail("other drivers", e.onlyJouleAdvice(), "jobs with drivers other than joule can run here, unpaid: driver.allowlist in %s is %q", dir, allowed)
 	}
+}
+
+func (e *examination) onlyJouleAdvice() string {
+	if e.sys.exists(joinedNomadDir) {
+		return onlyJoule
+	}
+	return "to keep this client's jobs, run joule join from the package joule-host, which starts a second client. Otherwise " + onlyJoule
 }
 
 // checkScheduling says whether Nomad places tasks on the node.
@@ -117,7 +124,7 @@ func (e *examination) checkOtherDrivers(n *node) {
 		return name == "joule" || !n.Drivers[name].Healthy
 	})
 	if len(others) > 0 {
-		e.fail("other drivers", onlyJoule, "jobs can run here unpaid, and outside Joule's isolation, with: %s", strings.Join(others, ", "))
+		e.fail("other drivers", e.onlyJouleAdvice(), "jobs can run here unpaid, and outside Joule's isolation, with: %s", strings.Join(others, ", "))
 	}
 }
 
