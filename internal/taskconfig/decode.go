@@ -92,6 +92,9 @@ func (d *decoder) value(path string, value any, key Key) (any, error) {
 	text := fmt.Sprint(value)
 	if number, isNumber := value.(float64); isNumber {
 		text = strconv.FormatFloat(number, 'f', -1, 64)
+		if key.Type == "bool" { // HCL takes "1", but not 1
+			return nil, fmt.Errorf("%s: must be a bool: write true or false (got %.100s)", path, text)
+		}
 	}
 	if isOpen(text) {
 		return d.standIn(path, text, key), nil
@@ -144,6 +147,8 @@ func (d *decoder) block(path string, block map[string]any, key Key) (map[string]
 		switch {
 		case key.Keys == nil:
 			inner.Type = map[string]string{Map: "string", numberMap: "number", "any": "any"}[key.Type]
+		case name == "//": // a comment in HCL's JSON
+			continue
 		case !known:
 			return nil, fmt.Errorf("%s: the driver has no such key: see docs/reference/job-config.md", innerPath)
 		}

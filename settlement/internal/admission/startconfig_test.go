@@ -178,6 +178,9 @@ func TestWhatFailsBeforeOrAfterTheDriverIsRefused(t *testing.T) {
 	scaling := func(policy string) string { return `"Scaling":{"Min":0,"Max":4,"Policy":{` + policy + `}},` }
 	for given, want := range map[string]string{
 		withConfig(`"pids_limit":1.5`, ""):                                       "pids_limit: has a number that isn't whole",
+		withConfig(`"//":"${a} comment","auth":{"//":""}`, ""):                   "",
+		withConfig(`"init":1`, ""):                                               "init: must be a bool",
+		withConfig(`"init":"1"`, ""):                                             "",
 		withConfig(`"labels":{"a":"b"}`, ""):                                     "labels: must be a list(map(string))",
 		withConfig(`"devices":"GPU-a"`, ""):                                      "devices: want a list",
 		service(`,"wait":"2h"`):                                                  "service.wait: must be a time",
