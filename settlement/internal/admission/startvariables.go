@@ -88,9 +88,11 @@ func (at *site) remedyFor(sequence string, anyVariable bool) string {
 		case anyVariable, at.declares(name), at.declares(anyName):
 		case strings.HasPrefix(name, "NOMAD_META_joule_"): // the servers add some
 		case strings.HasPrefix(name, "NOMAD_META_"):
-			return "declare the key in a meta block, or in the job's meta_optional"
-		case portVariable.MatchString(name):
+			return "declare the key in a meta block or in the job's meta_optional, and write _ for each - in the variable's name"
+		case portVariable.MatchString(name) && cleanedName.MatchString(name):
 			return "name a port of the group's network block, with _ for each - in its label"
+		case portVariable.MatchString(name):
+			return "name a port of the group's network block, with its label unchanged"
 		case strings.HasPrefix(name, "NOMAD_"), slices.Contains([]string{"attr", "env", "meta", "node"}, name):
 		case len(value(at.task.Resources).Devices) == 0: // a device plugin sets variables too
 			return fmt.Sprintf("set the variable in the task's env, or write $%s for a shell", name)
