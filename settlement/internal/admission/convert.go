@@ -87,8 +87,9 @@ func (c *conversion) convertGroup() error {
 		return err
 	}
 	c.convertServices("", c.group.Services, checkablePorts(c.group))
+	ports := checkable{labels: portLabels(c.group.Networks)}
 	for _, task := range tasks {
-		c.convertServices(within("task", task.Name), task.Services, checkable{labels: portLabels(c.group.Networks)})
+		c.convertServices(within("task", task.Name), task.Services, ports)
 		moveDefaultIdentity(task)
 		task.Driver = Driver
 	}

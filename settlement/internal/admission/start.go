@@ -74,6 +74,9 @@ func visit(at site, prefix string, v reflect.Value) error {
 	}
 	block := v.Addr().Interface()
 	if group, isGroup := block.(*api.TaskGroup); isGroup {
+		if len(group.Networks)+countPorts(group) > portsMax {
+			return nil // some rules read all ports for each task or service, so such a group is left to its hosts
+		}
 		at.group = group
 	} else if task, isTask := block.(*api.Task); isTask {
 		at.task = task

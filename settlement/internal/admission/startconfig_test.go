@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -313,4 +314,25 @@ func TestNoTextThatHCLEvaluatesIsRefused(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWorkDoesNotGrowWithPortsTimesTasks(t *testing.T) {
+	allocated := func(ports, tasks int) int64 {
+		job := plainJob(func(_ *api.Job, group *api.TaskGroup, _ *api.Task) {
+			group.Networks = []*api.NetworkResource{{DynamicPorts: make([]api.Port, ports)}}
+			group.Tasks = nil
+			for range tasks {
+				group.AddTask(api.NewTask("app", Driver).SetConfig("image", "app"))
+			}
+		})
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		wantRefusal(t, "a large group", job, "")
+		runtime.ReadMemStats(&after)
+		return int64(after.TotalAlloc - before.TotalAlloc)
+	}
+	const ports, tasks = 10_000, 500
+	if both, apart := allocated(ports, tasks), allocated(ports, 1)+allocated(1, tasks); both > 2*apart {
+		t.Errorf("many ports and many tasks take %d bytes together, and %d apart", both, apart)
+	}
 }
