@@ -106,8 +106,15 @@ func moveHostname(at *site, network *api.NetworkResource) error {
 		return nil
 	}
 	for _, task := range at.group.Tasks {
-		if task.Config["hostname"] == nil {
-			task.SetConfig("hostname", network.Hostname)
+		if task.Config["hostname"] != nil {
+			continue
+		}
+		task.SetConfig("hostname", network.Hostname)
+		inTask := *at // the rest of the task's config has been checked
+		inTask.task = task
+		inTask.variables = append(slices.Clip(at.variables), variablesOf(task))
+		if err := inTask.checkVariables(network.Hostname); err != nil {
+			return err
 		}
 	}
 	network.Hostname = ""

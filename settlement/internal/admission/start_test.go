@@ -180,6 +180,8 @@ func TestAJobThatPassesCanStart(t *testing.T) {
 		`"Services":[{"Name":"s","Provider":"nomad","Identity":{}}],` + task("", ""):                                                  `service "s": identity: is ignored`,
 		port + `"Services":[{"Provider":"nomad","PortLabel":"http","Checks":[{"Type":"tcp","AddressMode":"alloc"}]}],` + task("", ""): "address_mode: the group has no address",
 
+		`"Networks":[{"Mode":"bridge","Hostname":"db-${NOPE}"}],` + task("", ""):                `hostname: the Nomad client would fail to evaluate "${NOPE}"`,
+		`"Networks":[{"Mode":"bridge","Hostname":"db-${NOMAD_ALLOC_INDEX}"}],` + task("", ""):   `"hostname":"db-${NOMAD_ALLOC_INDEX}"`,
 		`"Networks":[{"Mode":"bridge","Hostname":"db"}],` + task("", ""):                        `"hostname":"db"`,
 		`"Networks":[{"Mode":"bridge","DynamicPorts":[{"HostNetwork":"lan"}]}],` + task("", ""): `host_network: the job waits`,
 		`"Networks":[{"Mode":"none"}],` + task("", ""):                                          `"network_mode":"none"`,
