@@ -65,7 +65,8 @@ server {
   failover_heartbeat_ttl = %q
 }
 limits {
-  rpc_max_conns_per_client = 0 # a settlement server has one for each host
+  http_max_conns_per_client = 0 # all customers' requests come from the settlement servers
+  rpc_max_conns_per_client  = 0 # a settlement server has one for each host
 }
 `, filepath.Join(dir, "data"), httpHost, httpPort, rpcPort, serf, cmp.Or(c.cfg.HeartbeatGrace, 10*time.Second), max(c.cfg.HeartbeatGrace, 5*time.Minute))
 	if err != nil {
