@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"time"
@@ -37,7 +38,6 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	if err := d.RunService(ctx, d.program); err != nil {
 		return nil, err
 	}
-	began := time.Now()
 	if err := d.WaitForPool(ctx, 1, 1); err != nil {
 		return nil, err
 	}
@@ -81,7 +81,6 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	if err := d.Command(ctx, "nomad", "job", "stop", "-detach", "-namespace", "acme", "service"); err != nil {
 		return nil, err
 	}
-	f.ElapsedMs = Ms(time.Since(began))
 	return f, d.checkPaidOnce(ctx, f)
 }
 
@@ -212,16 +211,19 @@ func (d *Scenario) checkPaidOnce(ctx context.Context, f *Failover) error {
 		}
 		f.PaidMs = 0
 		open := 0
+		first, last := int64(math.MaxInt64), int64(0) // a stopped task is paid until it ends, which may be long after the command
 		for _, l := range r.Leases {
 			if l.Job != "service" {
 				continue
 			}
 			f.PaidMs += l.Billed.WallMs
+			first, last = min(first, l.OpenedUnixMs), max(last, l.ClosedUnixMs)
 			if l.State != "closed" {
 				open++
 			}
 		}
 		if open <= 1 { // the dead host's: it ends once Nomad has given it up, too
+			f.ElapsedMs = float64(last - first)
 			break
 		}
 		Sleep(ctx, 50*time.Millisecond)
