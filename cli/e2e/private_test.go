@@ -66,18 +66,24 @@ exec nc -ll -p 7000 -e /bin/cat /run/joule/memo`, map[string]any{
 			f.tells(t, alloc, why)
 		}
 	}
+	// Joule refuses these at once, so they go to Nomad directly.
+	badName := func(name, why string) func(*testing.T) {
+		c := shell("true", map[string]any{"reach": []string{name}})
+		c.direct = true
+		return refused(c, why)
+	}
+	many := service(4, "")
+	many.direct = true
 	sideBySide(t, map[string]func(*testing.T){
 		"own":   func(t *testing.T) { client(t, "acme", name, "x", "Exit Code: 42") },
 		"rival": func(t *testing.T) { client(t, "rival", name, "x", "other customers' services can't be reached") },
 		"typo": func(t *testing.T) {
 			client(t, "acme", "db.shop.internal", "x", `no job "shop" with a service in group "db"`)
 		},
-		"namespace": func(t *testing.T) {
-			client(t, "rival", "db.shop.acme.internal", "x", "only their own customer's services")
-		},
-		"port":    func(t *testing.T) { client(t, "acme", "db.shop:5432", "x", "without a port") },
-		"many":    refused(service(4, ""), "count must be at most 3, got 4"),
-		"promote": refused(service(1, "/bin/cat /missing"), "pool.on_promote: /bin/cat: exit status 1"),
+		"namespace": badName("db.shop.acme.internal", "only their own customer's services"),
+		"port":      badName("db.shop:5432", "without a port"),
+		"many":      refused(many, "count must be at most 3, got 4"),
+		"promote":   refused(service(1, "/bin/cat /missing"), "pool.on_promote: /bin/cat: exit status 1"),
 	})
 
 	submitted.TaskGroups[0].Count = pointer(2)
