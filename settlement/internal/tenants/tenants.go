@@ -75,8 +75,11 @@ const (
 	noACLs                   // Nomad asks nobody for a token
 )
 
+// errUnknownToken keeps that answer out of the cache: a restore of Nomad's state brings the token back at once.
+var errUnknownToken = errors.New("this server's token is unknown to Nomad")
+
 func (t *Tenants) ownRights(ctx context.Context) (rights, error) {
-	return t.rights.get(5*time.Second, func() (rights, error) {
+	r, err := t.rights.get(5*time.Second, func() (rights, error) {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
 		self, _, err := t.nomad.ACLTokens().Self(query(ctx, ""))
@@ -85,11 +88,17 @@ func (t *Tenants) ownRights(ctx context.Context) (rights, error) {
 			return noACLs, nil
 		case err == nil && self.Type == "management":
 			return management, nil
-		case err == nil, StatusOf(err) == http.StatusForbidden, StatusOf(err) == http.StatusNotFound:
+		case err == nil:
 			return limited, nil
+		case StatusOf(err) == http.StatusForbidden, StatusOf(err) == http.StatusNotFound:
+			return limited, errUnknownToken
 		}
 		return limited, fmt.Errorf("ask Nomad for this server's rights: %w", err)
 	})
+	if errors.Is(err, errUnknownToken) {
+		return limited, nil
+	}
+	return r, err
 }
 
 // Managed returns nil if the server may set customers up in Nomad.
