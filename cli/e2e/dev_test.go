@@ -12,9 +12,8 @@ import (
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// The sandbox's network has the usual ports free, and no other test uses them.
+// The sandbox's network has the usual ports free. The test runs alone, since the manual's `joule dev` takes two of them.
 func TestDevGetsItsUsualPortsAfterAKill(t *testing.T) {
-	besideOthers(t)
 	p := programsOrSkip(t)
 	tmp := testkit.Must(os.MkdirTemp("", "dev"))
 	start := func(after string) *exec.Cmd {
