@@ -288,8 +288,9 @@ model: ## check the models of terms and failover: 4 minutes (ARGS=quick: half a 
 # Measurements
 
 .PHONY: demo-failover
-demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent and its tasks end, again and again: build/demo/failover.json (FAILOVERS=50)
+demo-failover: build $(CLUSTER_TOOLS) ## let a service's hosts fall silent, its tasks end and its stub cards die, again and again: build/demo/failover.json, build/demo-cards.json (FAILOVERS=50)
 	bin/joule demo $(DEMO_PROGRAMS) -failovers $(or $(FAILOVERS),50)
+	$(GO) test -v -count=1 -timeout 30m -run TestDemoCards ./cli/e2e -args -card-losses 20 -probe-faults 100 -card-limit 2s -figures $(CURDIR)/build/demo-cards.json
 
 .PHONY: demo-wan
 demo-wan: build $(CLUSTER_TOOLS) $(TOOLS)/gotest ## run pools over lines with 150 ms round trip and 1 % loss, then cut hosts off: build/demo/wan.json (TIME=30m, ARGS="-servers-apart 300ms")

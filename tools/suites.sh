@@ -65,6 +65,9 @@ its_stories TestSilentHostIsReplaced TestPurgedHostReturns TestGPUsAreMeasured T
 	TestBadJobsFailBeforeTheirTasksStart TestArtifactsCannotReachTheHost TestHostMovesToTheLink TestOwnerPauses \
 	TestU9_HungHostIsPaidToItsLastCheckpoint TestDisconnectedClient
 
+suite cards 130 driver/{gpu,internal/gpuwatch,meter} driver/hostd/gpu*.go driver/plugin/deviceplugin.go internal/runjudge
+its_stories TestDemoCards TestH8_ARunResumesOnAnotherCard
+
 suite crashes 150 driver/{hostd,plugin,shim} driver/internal/{nomadguard,tasklogs}
 its_stories TestCrashTable
 

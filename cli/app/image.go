@@ -48,6 +48,8 @@ type Image struct {
 	Bytes  int64
 	CUDA   string // the version that its variables or its tag name
 
+	LackedArch string // see nomad.Requirements
+
 	Warning string // for the user, if the look-up has failed
 }
 
@@ -71,6 +73,9 @@ func ReadImage(ctx context.Context, image string) (Image, error) {
 	out.Pinned, out.Port, out.Bytes = tagged+"@"+found.Digest, found.Port, found.Bytes
 	if found.CUDA != nil {
 		out.CUDA = *found.CUDA
+	}
+	if found.LackedArch != nil {
+		out.LackedArch = *found.LackedArch
 	}
 	return out, nil
 }

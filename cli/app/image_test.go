@@ -114,3 +114,38 @@ func TestAKnownDigestNeedsNoRegistry(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }
+
+func TestAnImageIsKeptFromHostsThatCannotRunIt(t *testing.T) {
+	r := newCountingRegistry(t)
+	ref := testkit.Must(name.ParseReference(r.image))
+	imageFor := func(arch string) v1.Image {
+		return testkit.Must(mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: arch}))
+	}
+	wantLacked := func(what, want string) {
+		t.Helper()
+		got, err := ReadImage(t.Context(), r.image)
+		if err != nil || got.LackedArch != want || got.Warning != "" {
+			t.Errorf("%s: got %+v, %v, want it to lack %q", what, got, err, want)
+		}
+	}
+	for arch, lacked := range map[string]string{"amd64": "arm64", "arm64": "amd64", "": ""} {
+		testkit.NoError(t, remote.Write(ref, imageFor(arch)))
+		wantLacked("an image for "+arch, lacked)
+	}
+	for archs, lacked := range map[string]string{"amd64 arm64": "", "amd64 s390x": "arm64", "arm64 riscv64": "amd64"} {
+		var index v1.ImageIndex = empty.Index
+		for arch := range strings.FieldsSeq(archs) {
+			platform := &v1.Platform{OS: "linux", Architecture: arch}
+			index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: imageFor(arch), Descriptor: v1.Descriptor{Platform: platform}})
+		}
+		testkit.NoError(t, remote.WriteIndex(ref, index))
+		wantLacked("an index for "+archs, lacked)
+	}
+
+	cached := testkit.Must(filepath.Glob(filepath.Join(testkit.Must(os.UserCacheDir()), "joule", "images", "*")))
+	for _, path := range cached {
+		testkit.NoError(t, os.WriteFile(path, []byte(`{"Digest":"sha256:`+filepath.Base(path)+`"}`), 0o600))
+	}
+	testkit.NoError(t, remote.Write(ref, imageFor("amd64")))
+	wantLacked("an image in the cache of release 0.7", "arm64")
+}

@@ -5,21 +5,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"strings"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/internal/jobspec"
+	"github.com/joulecloud/joule/internal/cuda"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // AnyGPU is the model that every card matches.
 const AnyGPU = "any"
-
-// A model matches whole words, so that A10 isn't A100.
-const gpuPrefix, gpuSuffix = `(?i)\b`, `\b`
 
 // jobComments explain the printed job's less obvious keys.
 var jobComments = map[string]string{
@@ -134,11 +131,10 @@ func (s *Spec) addMeta(job *api.Job) {
 // count brings a number of tasks within the bounds. A new version needs one to be tried on.
 func (s *Spec) count(n int) int { return min(max(n, s.Min, 1), s.Max) }
 
-// GPUPattern returns the regular expression that matches a model as whole words, so that A10
-// doesn't match an A100. It returns "" for any model.
+// GPUPattern returns the regular expression that matches the whole cards of a model. It returns "" for any model.
 func GPUPattern(model string) string {
 	if model == AnyGPU || model == "" {
 		return ""
 	}
-	return gpuPrefix + regexp.QuoteMeta(model) + gpuSuffix
+	return cuda.ModelPattern(model)
 }

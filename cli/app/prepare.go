@@ -65,7 +65,7 @@ func (d *Deployment) SetImage(ctx context.Context, s *Spec, src Source) (err err
 		d.Hint("%s", found.Warning)
 	}
 	image, port := found.Pinned, found.Port
-	s.PulledAt, s.Requires.ImageCUDA = "", found.CUDA
+	s.PulledAt, s.Requires.ImageCUDA, s.Requires.LackedArch = "", found.CUDA, found.LackedArch
 	s.Resize(func() { s.ImageBytes = found.Bytes })
 	if !strings.Contains(image, "@") {
 		s.PulledAt = time.Now().UTC().Format(time.RFC3339)

@@ -12,7 +12,11 @@ import (
 func (d *Deployment) addPriceCap(ctx context.Context, s *Spec) error {
 	old := d.Old.Spec
 	hasDefault := s.MaxStandbyHourly != ""
-	resized := old != nil && (old.CPU != s.CPU || old.MemoryMiB != s.MemoryMiB || old.GPU != s.GPU || old.GPUs != s.GPUs || old.Location != s.Location || old.Requires != s.Requires)
+	requires := s.Requires
+	if old != nil {
+		requires.LackedArch = old.Requires.LackedArch // an app of release 0.7 has none, and must keep its cap
+	}
+	resized := old != nil && (old.CPU != s.CPU || old.MemoryMiB != s.MemoryMiB || old.GPU != s.GPU || old.GPUs != s.GPUs || old.Location != s.Location || old.Requires != requires)
 	if hasDefault && (resized || !d.Old.Running || len(s.MaxPrice) > 0) {
 		s.MaxHourly, s.MaxStandbyHourly = "", ""
 	}

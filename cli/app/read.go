@@ -148,14 +148,14 @@ func (s *Spec) readResources(r *api.Resources) {
 	for _, d := range r.Devices {
 		s.GPU, s.GPUs = AnyGPU, int(*d.Count)
 		for _, c := range d.Constraints {
-			if c.LTarget == nomad.CardCompute {
+			if c.LTarget == nomad.CardCompute || c.RTarget == cuda.NoSlicePattern {
 				continue
 			}
 			if c.LTarget == nomad.CardMemory {
 				s.GPUMemoryMiB = jobspec.GPUMemoryOf(c)
 				continue
 			}
-			s.GPU = strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(c.RTarget, gpuPrefix), gpuSuffix), `\`, "")
+			s.GPU = cuda.ModelOf(c.RTarget)
 		}
 	}
 }

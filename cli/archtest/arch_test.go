@@ -90,6 +90,7 @@ var table = map[string]rule{
 	"settlement/internal/nomadstate":  {ours: []string{"internal/runjudge", "settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/backupkey":   {},
 	"internal/challenge":              {},
+	"driver/internal/gpuwatch":        {ours: []string{"driver/gpu", "driver/statefile"}},
 	"driver/internal/prover":          {ours: []string{apis[0], "driver/gpu", "driver/machine", "internal/challenge"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/internal/throttle":        {},
 	"settlement/internal/attest":      {ours: apis[:1], theirs: []string{"google.golang.org/protobuf"}},
@@ -238,7 +239,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/gpuwatch", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "golang.org/x/time/rate"}},
 	"driver/internal/rangecache": {},
@@ -258,7 +259,7 @@ var table = map[string]rule{
 			"settlement/money", "settlement/textfile", "settlement/wire"},
 		theirs: []string{"github.com/google/go-containerregistry", "github.com/hashicorp/hcl/v2", "github.com/zclconf/go-cty"}},
 	"driver/doctor": {
-		ours: append([]string{"driver/internal/nomadclient", "driver/internal/cni", "driver/internal/datadisk", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
+		ours: append([]string{"driver/internal/nomadclient", "driver/internal/cni", "driver/internal/datadisk", "driver/internal/gpuwatch", "driver/internal/nomadguard", "keepalive", "driver/hostcall", "driver/hostapi", "driver/owner", "driver/cdi", "driver/cgroup", "driver/diskuse", "driver/hostd", "driver/image", "driver/oci", "driver/procevent", "driver/session",
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
@@ -275,7 +276,7 @@ var table = map[string]rule{
 		theirs: []string{"tags.cncf.io/container-device-interface", "github.com/opencontainers/runtime-spec"}},
 	"driver/gpu":                {ours: []string{"driver/machine"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/gpu/probe":          {ours: []string{"driver/gpu", "internal/challenge"}, theirs: []string{"github.com/NVIDIA/go-nvml"}},
-	"driver/gpukit":             {ours: []string{"driver/cdi", "driver/gpu", "driver/machine", "driver/meter", "driver/release", "internal/challenge"}, theirs: []string{"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
+	"driver/gpukit":             {ours: []string{"driver/cdi", "driver/gpu", "driver/internal/gpuwatch", "driver/machine", "driver/meter", "driver/release", "internal/challenge"}, theirs: []string{"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/joule-gpu-kit":      {ours: []string{"driver/gpukit"}},
 	"driver/joule-gpu-probe":    {ours: []string{"driver/gpu/probe"}},
 	"driver/nomad-driver-joule": {ours: []string{"driver/plugin", "driver/release"}},

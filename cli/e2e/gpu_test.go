@@ -33,7 +33,7 @@ func gpuCluster(t *testing.T, cfg devcluster.Config, stub *nvmlstub.Stub, gpuExt
 	f := ownFixture(t)
 	cdi := filepath.Join(f.dir, "cdi")
 	p.PluginDir = gpuPluginDir(t, f.dir, p.PluginDir)
-	writeGPUSpecs(t, cdi, stub)
+	writeGPUSpecs(t, cdi, stub, gpuUUIDs)
 	sell := fmt.Sprintf("cores = 1\ngpus = [\"%s\"]\n", strings.Join(gpuUUIDs, `", "`))
 	if cfg.Measure {
 		sell += "memory = \"1100MiB\"\n" // keeps the memory challenge short
@@ -52,13 +52,13 @@ func gpuCluster(t *testing.T, cfg devcluster.Config, stub *nvmlstub.Stub, gpuExt
 	return f
 }
 
-// PoCL answers for each card. The H100 has room for only 16 MiB, since the rest is in use.
+// PoCL answers for each card. The H100 has room for only 16 MiB, since it is small and a desktop uses most of it.
 // The test runs alone, since a host must answer its challenges in time.
 func TestGPUsAreMeasured(t *testing.T) {
 	nvmlstub.NeedPoCL(t)
 	preparePrograms(t)
 	stub := nvmlstub.Build(t, false)
-	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 81559 81031", "gpu GPU-e2e-small NVIDIA Tiny", "mem GPU-e2e-small 64 0",
+	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 1536 1008", "gpu GPU-e2e-small NVIDIA Tiny", "mem GPU-e2e-small 64 0",
 		"gpu GPU-e2e-b NVIDIA Sizeless")
 	// After a round that a stalled machine has spoilt, the next one comes within minutes.
 	cfg := devcluster.Config{Measure: true, ServerExtra: "market {\n  measure_every = \"1m\"\n}\n"}
@@ -68,7 +68,7 @@ func TestGPUsAreMeasured(t *testing.T) {
 		_, err := outcomeIs(c.command("market", "--gpu", "Tiny", "--output", "json"), 0, `"gpu_claimed_mib": ?64,\s*"gpu_measured_mib": ?56,`)
 		return err
 	})
-	c.types(0, `CLAIMED GIB +SHOWN GIB +GB/S.*H100 +crowd +1 of 1 +79\.6 +0\.0 +[1-9].*Sizeless +crowd +0 of 1 +0\.0 +unmeasured`, "market", "--gpu", "any")
+	c.types(0, `CLAIMED GIB +SHOWN GIB +GB/S.*H100 +crowd +1 of 1 +1\.5 +0\.0 +[1-9].*Sizeless +crowd +0 of 1 +0\.0 +unmeasured`, "market", "--gpu", "any")
 	c.types(124, "1 host without such a GPU", "run", "--gpu-memory", "24GiB", "--memory", "32", "--max-wait", "2s", c.image)
 }
 
@@ -238,10 +238,10 @@ func gpuPluginDir(t *testing.T, dir, drivers string) string {
 }
 
 // writeGPUSpecs describes the devices as nvidia-ctk does.
-func writeGPUSpecs(t *testing.T, dir string, stub *nvmlstub.Stub) {
+func writeGPUSpecs(t *testing.T, dir string, stub *nvmlstub.Stub, uuids []string) {
 	t.Helper()
 	var list []string
-	for i, u := range gpuUUIDs {
+	for i, u := range uuids {
 		list = append(list, fmt.Sprintf(`{"name": %q, "containerEdits": {"env": ["GOT=%s"], "deviceNodes": [{"path": "/dev/nvidia%d", "hostPath": "/dev/null"}]}}`, u, u, i))
 	}
 	text := fmt.Sprintf(`{"cdiVersion": "0.6.0", "kind": "nvidia.com/gpu", "devices": [%s], "containerEdits": {

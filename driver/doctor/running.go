@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 )
 
 // checkRunning asks the running hostd for its status, and reports its problems.
@@ -109,6 +110,12 @@ func (e *examination) reportProblems(info *hostapi.HostInfo) {
 	}
 	if info.GPU == nil || e.cfg.Sell.GPUs != nil && len(e.cfg.Sell.GPUs) == 0 {
 		return
+	}
+	for _, d := range info.GPU.Devices {
+		if d.Verdict == string(gpuwatch.Occupied) {
+			problem, advice, _ := strings.Cut(d.Withheld, ": ")
+			e.add(Warn, "GPUs", advice, "%s", problem)
+		}
 	}
 	status := Warn // tasks without a GPU run
 	if !slices.ContainsFunc(info.GPU.Devices, func(d hostapi.GPUDevice) bool { return d.Withheld == "" }) {

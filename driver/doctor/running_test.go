@@ -32,6 +32,9 @@ func TestHostdsProblems(t *testing.T) {
 		{"the only card is faulty", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Devices: []hostapi.GPUDevice{{Withheld: "faulty"}},
 			Problems: []string{"GPU GPU-a has 7 uncorrectable memory errors: reset it, or replace it"}}},
 			"fail hostd / GPUs: GPU GPU-a has 7 uncorrectable memory errors\n    reset it, or replace it\n"},
+		{"the owner uses the only card", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Devices: []hostapi.GPUDevice{
+			{Verdict: "occupied", Withheld: "GPU GPU-a is in its owner's use: it is sold again later"}}}},
+			"warn hostd / GPUs: GPU GPU-a is in its owner's use\n    it is sold again later\n"},
 		{"no card can be sold", hostapi.HostInfo{GPU: &hostapi.GPUInfo{Problems: []string{"the GPUs are not known: Driver/library version mismatch"}}},
 			"fail hostd / GPUs: the GPUs are not known: Driver/library version mismatch\n    reboot: NVIDIA's driver was upgraded, and the old one is still loaded\n"},
 	} {

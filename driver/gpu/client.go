@@ -19,7 +19,7 @@ type Config struct {
 	Probe   string // absolute path of joule-gpu-probe
 	Library string // NVIDIA's management library; "": the system's
 	// Hang is how long an answer may take before the probe counts as hanging and
-	// is killed.
+	// is killed. Healthy machines with NVSwitches have needed 20 s.
 	Hang time.Duration
 	// FirstHang is the same for a probe that hasn't answered yet: without persistence
 	// mode NVIDIA's library initialises one GPU after the other then.
@@ -30,7 +30,7 @@ type Config struct {
 
 // Default returns a Config with every time set.
 func Default() Config {
-	return Config{Hang: 5 * time.Second, FirstHang: time.Minute, BackoffMin: 200 * time.Millisecond, BackoffMax: 30 * time.Second}
+	return Config{Hang: 30 * time.Second, FirstHang: time.Minute, BackoffMin: 200 * time.Millisecond, BackoffMax: 30 * time.Second}
 }
 
 // ErrDown is returned while there is no probe to ask; the error says why.
@@ -231,6 +231,9 @@ func (p *probe) readAnswers() {
 		p.mu.Lock()
 		q := p.questions[resp.ID]
 		delete(p.questions, resp.ID)
+		for _, queued := range p.questions { // the probe answers one at a time
+			queued.hang.Reset(p.hang)
+		}
 		p.mu.Unlock()
 		if q != nil {
 			q.hang.Stop()

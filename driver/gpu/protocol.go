@@ -11,7 +11,7 @@ type Request struct {
 // Query asks for one device's counters.
 type Query struct {
 	UUID string `json:"uuid"`
-	// SinceUs bounds the samples from below, exclusively: Unix time in µs.
+	// SinceUs bounds the samples from below, exclusively, on the clock of Sample.AtUs.
 	SinceUs uint64 `json:"since_us"`
 }
 
@@ -75,6 +75,8 @@ type Reading struct {
 	// Lost: the driver works and says that the device is gone, or of no use until it
 	// is reset.
 	Lost bool `json:"lost,omitempty"`
+	// Broken is a fatal error of a device that still answers, worded like Device.Fault.
+	Broken string `json:"broken,omitempty"`
 	// Error: nothing of the device could be read, and why.
 	Error    string  `json:"error,omitempty"`
 	EnergyMJ *uint64 `json:"energy_mj,omitempty"` // since the driver was loaded
@@ -83,11 +85,13 @@ type Reading struct {
 	Samples       []Sample  `json:"samples"`
 	MemoryUsedMiB *uint64   `json:"memory_used_mib,omitempty"`
 	Processes     []Process `json:"processes"` // nil: can't be read
+	// BusyPercent is the present utilisation. It is read only if Samples is empty, as it is on some idle cards.
+	BusyPercent *uint8 `json:"busy_percent,omitempty"`
 }
 
 // Sample says how busy a device was from the sample before to this one.
 type Sample struct {
-	AtUs    uint64 `json:"at_us"` // Unix time in µs
+	AtUs    uint64 `json:"at_us"` // on the driver's clock, which counts from 1970 or from the boot
 	Percent uint8  `json:"percent"`
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/cdi"
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/internal/cuda"
@@ -37,9 +38,11 @@ func (k *kit) addUntried(what, why string) {
 // checkIdleSamples comes before the load. Without such samples, no customer is told of an idle card.
 func (k *kit) checkIdleSamples(ctx context.Context, d *gpu.Device) {
 	const what, watchFor = "an idle card gives samples of 0 %", 3 * time.Second
-	since := uint64(time.Now().UnixMicro())
+	var series gpuwatch.Series
+	before, _ := k.read(ctx, d.UUID, 0) // the next reading reports a failure
+	series.Take(before.Samples, time.Now())
 	machine.Sleep(ctx, watchFor)
-	r, err := k.read(ctx, d.UUID, since)
+	r, err := k.read(ctx, d.UUID, series.Query(d.UUID).SinceUs)
 	if err != nil || r.Samples == nil || len(r.Processes) > 0 {
 		k.addUntried(what, "this needs a card with utilisation samples and without processes")
 		return
@@ -48,8 +51,42 @@ func (k *kit) checkIdleSamples(ctx context.Context, d *gpu.Device) {
 		k.addUntried(what, "the card was in use, perhaps for a screen")
 		return
 	}
+	if r.BusyPercent != nil {
+		k.addAssumption(what, *r.BusyPercent == 0, fmt.Sprintf("it gives none, and hostd takes its utilisation of %d %% for one", *r.BusyPercent))
+		return
+	}
 	least := int(watchFor.Microseconds() / meter.SamplePeriodMaxUs)
 	k.addAssumption(what, len(r.Samples) >= least, fmt.Sprintf("%d samples in %v", len(r.Samples), watchFor))
+}
+
+// checkIdleMemory comes before the load. A card that fails it would never be sold.
+func (k *kit) checkIdleMemory(ctx context.Context, d *gpu.Device) {
+	const what = "a card without programs isn't taken for occupied"
+	r, err := k.read(ctx, d.UUID, 0)
+	if err != nil || r.MemoryUsedMiB == nil || len(r.Processes) > 0 {
+		k.addUntried(what, "this needs a card that tells its memory's use, and has no processes")
+		return
+	}
+	share := gpuwatch.OwnersShareMiB(d)
+	k.addAssumption(what, *r.MemoryUsedMiB <= share, fmt.Sprintf("%d MiB are in use, and %d are allowed", *r.MemoryUsedMiB, share))
+}
+
+// checkAfterLoad compares what a load has left with what hostd expects after a task.
+func (k *kit) checkAfterLoad(ctx context.Context, m *measurement) {
+	const clock, release = "the stamps of samples count microseconds", "a program's memory is free within 3 s of its end"
+	const lagMax = 2*time.Second + lastSamples // a card may give no samples once it is idle
+	if newestUs := m.meter.SamplesSince(m.device.UUID); newestUs != 0 {
+		lag := time.UnixMicro(int64(m.untilUs)).Sub(time.UnixMicro(int64(newestUs)))
+		k.addAssumption(clock, lag.Abs() <= lagMax, "the newest is "+rounded(lag.Abs())+" from the load's end")
+	}
+	machine.Sleep(ctx, gpuwatch.ReleaseWait-lastSamples)
+	after, err := k.read(ctx, m.device.UUID, 0)
+	if err != nil || after.MemoryUsedMiB == nil || m.before.MemoryUsedMiB == nil {
+		k.addUntried(release, "the card doesn't tell its memory's use")
+		return
+	}
+	left := int64(*after.MemoryUsedMiB) - int64(*m.before.MemoryUsedMiB)
+	k.addAssumption(release, left < int64(m.load.bytes>>20), fmt.Sprintf("%d MiB more are in use than before the load", left))
 }
 
 var brandPattern = regexp.MustCompile(`Product Brand +: (.+)`)

@@ -41,6 +41,9 @@ func (k *kit) checkMetering(ctx context.Context, d *gpu.Device) {
 		c.GPU = d.UUID
 		k.report.add(c)
 	}
+	if m.load != nil {
+		k.checkAfterLoad(ctx, m)
+	}
 }
 
 // compareNumbers fills in c's values and verdict. The verdict is Unknown if either number

@@ -137,6 +137,7 @@ func (k *kit) run(ctx context.Context) error {
 	k.checkRestarts(ctx)
 	if d := k.idlest(ctx); d != nil {
 		k.checkIdleSamples(ctx, d)
+		k.checkIdleMemory(ctx, d)
 		k.checkBrand(ctx, d)
 		k.checkPyTorch(ctx)
 		k.checkMetering(ctx, d)

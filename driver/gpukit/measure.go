@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/meter"
 )
@@ -56,15 +57,13 @@ func (k *kit) measure(ctx context.Context, d *gpu.Device) (*measurement, error) 
 	began := time.Now()
 	m.fromUs = uint64(began.UnixMicro())
 	m.meter.HoldGPUs([]string{d.UUID}, m.fromUs)
-	since := uint64(began.Add(-lookback).UnixMicro())
+	series := &gpuwatch.Series{AfterUs: uint64(began.Add(-lookback).UnixMicro())}
 	reading := func(untilUs uint64) (meter.Reading, error) {
-		r, err := k.read(ctx, d.UUID, since)
+		r, err := k.read(ctx, d.UUID, series.Query(d.UUID).SinceUs)
 		if err != nil {
 			return meter.Reading{}, err
 		}
-		for _, s := range r.Samples {
-			since = max(since, s.AtUs)
-		}
+		r.Samples = series.Take(r.Samples, time.Now())
 		return meter.Reading{MonoNs: int64(time.Since(began)), GPU: &meter.GPUReading{Devices: []meter.DeviceReading{meterReading(r)}, UntilUs: untilUs}}, nil
 	}
 	first, err := reading(0)
@@ -98,7 +97,7 @@ func (k *kit) measure(ctx context.Context, d *gpu.Device) (*measurement, error) 
 				return nil, err
 			}
 			if m.during.UUID == "" {
-				if m.during, err = k.read(ctx, d.UUID, since); err != nil {
+				if m.during, err = k.read(ctx, d.UUID, 0); err != nil {
 					return nil, err
 				}
 				if d.Parent != "" {
@@ -141,6 +140,8 @@ func (k *kit) read(ctx context.Context, uuid string, since uint64) (gpu.Reading,
 		return gpu.Reading{}, err
 	case rs[0].Lost:
 		return gpu.Reading{}, fmt.Errorf("%s was lost while it was metered", uuid)
+	case rs[0].Broken != "":
+		return gpu.Reading{}, fmt.Errorf("%s would count as dead, since it %s", uuid, rs[0].Broken)
 	case rs[0].Error != "":
 		return gpu.Reading{}, fmt.Errorf("%s can't be read: %s", uuid, rs[0].Error)
 	}

@@ -369,6 +369,7 @@ type GPUInfo struct {
 	Metering string      `json:"metering"`
 	Devices  []GPUDevice `json:"devices"`
 	Problems []string    `json:"problems,omitempty"` // in plain words
+	Faulty   []string    `json:"faulty,omitempty"`   // those of the problems that are dead or doubtful cards
 }
 
 // GPUDevice is a GPU, or a MIG device. nil and "": it would not say.
@@ -382,6 +383,7 @@ type GPUDevice struct {
 	Withheld string `json:"withheld,omitempty"`
 	Untried  bool   `json:"untried,omitempty"` // it is withheld only until CUDA has run on it
 	Compute  string `json:"compute,omitempty"` // its compute capability
+	Verdict  string `json:"verdict,omitempty"` // "doubtful", "dead" or "occupied"; "": sound
 }
 
 // NameInNomad returns the model under which Nomad knows the device.

@@ -79,7 +79,7 @@ func (t *task) prepare(ctx context.Context) error {
 		return t.removeAfter(apiError(hostapi.ErrUnavailable, "%v", err))
 	}
 	if err := t.d.gpus.awaitReady(ctx, t.devices); err != nil {
-		return t.removeAfter(apiError(hostapi.ErrRefused, "%v", err))
+		return t.removeAfter(cardRefusal(err))
 	}
 	return nil
 }

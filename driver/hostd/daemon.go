@@ -187,6 +187,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.loadPause()
 	d.loadTraffic()
 	d.gpus.sold = cfg.Sell.GPUs
+	d.gpus.findings.Load(filepath.Join(cfg.DataDir, verdictsFile), boot, log)
 	d.gpus.trials.runner, _ = r.(cudaRunner)
 	d.gpus.mappedIDs = cfg.Isolation.UserNamespace != container.Off
 	if err := d.gpus.cards.load(filepath.Join(cfg.DataDir, cardsFile)); err != nil {
@@ -251,6 +252,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	d.wg.Go(d.superviseRelay)
 	d.wg.Go(func() { d.gpus.run(d.ctx) })
 	d.wg.Go(d.tryIdleGPUs)
+	d.wg.Go(d.watchIdleGPUs)
 	srv.serve()
 	log.Info("hostd runs", "host", cfg.Host, "class", cfg.Class, "data_dir", cfg.DataDir, "socket", cfg.Socket,
 		"tasks", len(d.list()), "spool_records", sp.Count())

@@ -65,7 +65,8 @@ type fakeProc struct {
 	stops    []int64 // moments of freezes and thaws, in turn
 	disk     int64   // Disk's answer
 
-	manyFiles bool // Disk doesn't come to an end
+	manyFiles  bool // Disk doesn't come to an end
+	unkillable bool
 
 	unready error // what its probe says; nil: it is ready
 	probes  int
@@ -303,9 +304,19 @@ func (p *fakeProc) Signal(sig unix.Signal) error {
 func (p *fakeProc) Kill() error {
 	p.mu.Lock()
 	p.kills++
+	hangs := p.unkillable
 	p.mu.Unlock()
-	p.end(0, unix.SIGKILL)
+	if !hangs {
+		p.end(0, unix.SIGKILL)
+	}
 	return nil
+}
+
+// ignoreKills makes the task hang in the kernel until it is ended.
+func (p *fakeProc) ignoreKills() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.unkillable = true
 }
 
 func (p *fakeProc) Sample() (shim.Sample, error) {

@@ -79,6 +79,7 @@ type record struct {
 	Turned      *meter.Meter         `json:"turned,omitempty"`      // the meter at the last freeze or thaw
 	SeqBase     uint64               `json:"seq_base,omitempty"`    // see loadMeter
 	NomadID     string               `json:"nomad_id,omitempty"`    // see rename
+	CardFault   string               `json:"card_fault,omitempty"`  // see noteCardFault
 
 	// Of a run: it has got a stop signal, and its command had ended by then.
 	Signalled  bool `json:"signalled,omitempty"`

@@ -27,12 +27,17 @@ const (
 )
 
 // finish takes in the task's end: the final record goes to the spool, then the
-// task counts as exited. The shim is gone.
+// task counts as exited. The shim is gone, unless the task is stuck.
 func (t *task) finish(p container.Proc) {
+	t.awaitVerdictOnCrash(p)
 	end, told, err := t.meterEnd(p)
 	if err != nil {
 		// The meter has ended already, as after a restart: the record is what counts.
 		t.log.Error("end of the task can't be metered", "error", err)
+	}
+	hasFailed := end.Exit.Code != 0 || end.Exit.Signal != 0 || end.Exit.Error != ""
+	if hasFailed && end.Exit.Reason == "" {
+		end.Exit.Reason = t.noteCardFault()
 	}
 	err = t.putFinal()
 	if !told {
@@ -44,7 +49,7 @@ func (t *task) finish(p container.Proc) {
 		t.checkOOMKills(p)
 	}
 	t.checkDroppedOutput(1)
-	if end.Exit.Code != 0 || end.Exit.Signal != 0 || end.Exit.Error != "" {
+	if hasFailed {
 		t.d.gpus.trials.doubt(t.devices)
 	}
 	t.setStage(ended)
@@ -102,6 +107,8 @@ func (t *task) meterEnd(p container.Proc) (end outcome, told bool, err error) {
 		end.Exit = hostapi.Exit{Error: interrupted("the host restarted while the task ran"), Reason: rec.StopReason}
 	case exitErr == nil:
 		end.Exit = hostapi.Exit{Error: exit.Error, Reason: rec.StopReason}
+	case errors.Is(exitErr, shim.ErrRunning): // it is stuck, and runs no more code of its own
+		end.Exit = hostapi.Exit{Signal: int(unix.SIGKILL), Reason: rec.StopReason}
 	case errors.Is(exitErr, shim.ErrNoExit):
 		end.Exit = hostapi.Exit{Error: interrupted("the task's shim died: the task was killed, and is billed up to the last moment it is known to have run"), Reason: rec.StopReason}
 	default:

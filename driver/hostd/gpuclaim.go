@@ -2,10 +2,12 @@ package hostd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/startcode"
 )
 
 // A GPU or MIG device is held by one task at a time (rule U6). Who holds it is
@@ -20,7 +22,7 @@ func (d *daemon) admitDevices(req *hostapi.StartRequest) error {
 	}
 	for _, uuid := range req.Devices {
 		if err := d.gpus.refuse(uuid); err != nil {
-			return apiError(hostapi.ErrRefused, "%v", err)
+			return cardRefusal(err)
 		}
 	}
 	for _, t := range d.tasks {
@@ -33,6 +35,15 @@ func (d *daemon) admitDevices(req *hostapi.StartRequest) error {
 		}
 	}
 	return nil
+}
+
+// cardRefusal is the API's error for a card that a task can't have.
+func cardRefusal(err error) error {
+	refusal := apiError(hostapi.ErrRefused, "%v", err)
+	if _, isUnfit := errors.AsType[unfitError](err); isUnfit {
+		refusal.StartCode = startcode.GPUWithheld
+	}
+	return refusal
 }
 
 // shared is a device of want that overlaps one of held; "": there is none.

@@ -13,7 +13,7 @@ import (
 
 // takesChallenges reports whether a card is whole and for sale, and has memory of its own.
 func (d *daemon) takesChallenges(info *hostapi.GPUInfo, device *hostapi.GPUDevice) bool {
-	v, _ := d.gpus.trials.verdict(device.UUID, info.DriverVersion)
+	v, _ := d.gpus.trials.result(device.UUID, info.DriverVersion)
 	isWhole := device.Parent == "" && (device.MIG == nil || !*device.MIG)
 	return isWhole && device.Withheld == "" && device.MemoryMiB != nil && !v.Unified && !slices.Contains(info.WithoutSpec, device.UUID)
 }

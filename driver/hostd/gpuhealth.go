@@ -1,11 +1,57 @@
 package hostd
 
 import (
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
+	"github.com/joulecloud/joule/internal/startcode"
 )
+
+// verdictsFile has the cards that are dead or occupied.
+const verdictsFile = "gpu-verdicts.json"
+
+// verdict judges a card. Sales, starts, the meter, a task's end and the doctor all follow it.
+// A sound card must also pass its trial before it is sold, see addTrial.
+func (g *gpus) verdict(d *gpu.Device) gpuwatch.Finding {
+	found := g.findings.Of(d.UUID)
+	if found.Verdict != gpuwatch.Dead && d.Fault != "" {
+		return gpuwatch.Finding{Verdict: gpuwatch.Doubtful, Why: d.Fault}
+	}
+	return found
+}
+
+// death returns the reason for the end of a task that holds these cards, or "" if none is dead.
+func (g *gpus) death(uuids []string) string {
+	for _, uuid := range uuids {
+		device, _ := g.stateOf(uuid)
+		if found := g.verdict(&device); found.Verdict == gpuwatch.Dead {
+			cause, _, _ := strings.Cut(found.Why, ": ") // the rest is advice for the supplier
+			return startcode.Wrap(errors.New("stopped: "+aboutGPU(&device, cause)), found.Code).Error()
+		}
+	}
+	return ""
+}
+
+// unfitError refuses a card because of its verdict. Nomad learns of that a few seconds later, and then assigns other cards.
+type unfitError string
+
+func (e unfitError) Error() string { return string(e) }
+
+// refuseWithheld returns an error if a card isn't for sale.
+func (g *gpus) refuseWithheld(d *gpu.Device) error {
+	why := g.withheld(d)
+	switch {
+	case why == "":
+		return nil
+	case g.excluded(d):
+		return errors.New(why)
+	}
+	return unfitError(why)
+}
 
 // unlisted reports whether sell.gpus leaves out both a device and its parent GPU.
 func (g *gpus) unlisted(d *gpu.Device) bool {
@@ -25,8 +71,8 @@ func (g *gpus) withheld(d *gpu.Device) string {
 	if g.excluded(d) {
 		return aboutGPU(d, "isn't for sale (gpu.exclude)")
 	}
-	if d.Fault != "" {
-		return aboutGPU(d, d.Fault)
+	if found := g.verdict(d); found.Verdict != gpuwatch.Sound {
+		return aboutGPU(d, found.Why)
 	}
 	return ""
 }
@@ -38,13 +84,22 @@ func aboutGPU(d *gpu.Device, rest string) string {
 	return fmt.Sprintf("GPU %s (%s) %s", d.UUID, d.Model, rest)
 }
 
-// faults names the faulty cards that are meant to be sold, and configured UUIDs that match no
-// device: a mistyped one would sell or keep the wrong card.
-func (g *gpus) faults(devices []gpu.Device) (problems []string) {
+// faulty names the dead and doubtful cards that are meant to be sold.
+func (g *gpus) faulty(devices []gpu.Device) (problems []string) {
 	for _, d := range devices {
-		if d.Fault != "" && d.Parent == "" && !g.excluded(&d) {
-			problems = append(problems, aboutGPU(&d, d.Fault))
+		found := g.verdict(&d)
+		isFaulty := found.Verdict == gpuwatch.Dead || found.Verdict == gpuwatch.Doubtful
+		if isFaulty && d.Parent == "" && !g.excluded(&d) {
+			problems = append(problems, aboutGPU(&d, found.Why))
 		}
+	}
+	return problems
+}
+
+// setupFaults names divided cards without parts, and configured UUIDs that match no
+// device: a mistyped one would sell or keep the wrong card.
+func (g *gpus) setupFaults(devices []gpu.Device) (problems []string) {
+	for _, d := range devices {
 		hasParts := slices.ContainsFunc(devices, func(part gpu.Device) bool { return part.Parent == d.UUID })
 		if !usable(&d) && !hasParts && !g.excluded(&d) {
 			problems = append(problems, aboutGPU(&d, "is in MIG mode but has no MIG devices, as after a boot: run nvidia-smi mig -cgi PROFILES -C, then joule join"))
@@ -62,12 +117,17 @@ func unknownGPUs(field string, uuids []string, devices []gpu.Device) (problems [
 	return problems
 }
 
-// checkGPUFault tells a task's customer once that one of its GPUs has gone bad. The task runs on,
-// since the fault may lie in memory that it doesn't use.
+// checkGPUFault tells a task's customer once that one of its GPUs is doubtful, and once that the owner shares one.
+// The task runs on, since a fault may lie in memory that it doesn't use.
 func (t *task) checkGPUFault() {
 	for _, d := range t.d.gpus.devices() {
-		if d.Fault != "" && slices.Contains(t.devices, d.UUID) && t.gpuTold.CompareAndSwap(false, true) {
-			t.notify("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, d.Fault))
+		found := t.d.gpus.verdict(&d)
+		if found.Verdict == gpuwatch.Doubtful && slices.Contains(t.devices, d.UUID) && t.gpuTold.CompareAndSwap(false, true) {
+			t.notify("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, found.Why))
 		}
+	}
+	track := t.gpu.Load()
+	if track != nil && track.isShared.Load() && t.sharedTold.CompareAndSwap(false, true) {
+		t.notify("The machine's owner has begun to use a GPU of the task, which may run slower or lack memory. A new start gets a free card")
 	}
 }

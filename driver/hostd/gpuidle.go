@@ -30,11 +30,18 @@ type idleSpan struct {
 }
 
 // add takes a card's next sample. A gap ends a span, because the card's use in it is unknown.
-func (w *idleWatch) add(uuid string, s gpu.Sample) {
+func (w *idleWatch) add(uuid string, s gpu.Sample) { w.extend(uuid, s, meter.SamplePeriodMaxUs) }
+
+// addPolled takes the present utilisation of a card that has no new sample, as some have while they are idle.
+func (w *idleWatch) addPolled(uuid string, s gpu.Sample) {
+	w.extend(uuid, s, uint64(gpuUnreadAfter.Microseconds()))
+}
+
+func (w *idleWatch) extend(uuid string, s gpu.Sample, gapMaxUs uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	span, isKnown := w.cards[uuid]
-	if !isKnown || s.Percent > 0 || s.AtUs > span.lastUs+meter.SamplePeriodMaxUs {
+	if !isKnown || s.Percent > 0 || s.AtUs > span.lastUs+gapMaxUs {
 		span = idleSpan{firstUs: s.AtUs, cpuBefore: w.cpu}
 	}
 	span.lastUs = max(span.lastUs, s.AtUs)

@@ -15,6 +15,9 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/gpu/nvmlstub"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
+	"github.com/joulecloud/joule/driver/meter"
+	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
@@ -111,4 +114,18 @@ func (r *rig) serveTaskLog() *taskLog {
 	r.t.Cleanup(server.Close)
 	r.cfg.Servers = []string{server.URL}
 	return log
+}
+
+func TestAnIdleCardWithoutSamplesIsReported(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		track := &gpuTrack{news: map[string]meter.DeviceReading{}, series: map[string]*gpuwatch.Series{"GPU-a": {}}}
+		began := time.Now()
+		for !track.idle.shouldReport(time.Second, false) && time.Since(began) < time.Hour {
+			time.Sleep(1200 * time.Millisecond) // a reading takes time too
+			track.addNews(&gpu.Reading{UUID: "GPU-a", Samples: []gpu.Sample{}, BusyPercent: new(uint8(0))})
+		}
+		if got := time.Since(began).Round(time.Minute); got != gpuIdleMax {
+			t.Errorf("reported after %v", got)
+		}
+	})
 }

@@ -2,12 +2,12 @@ package hostd
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/machine"
 )
 
@@ -16,7 +16,7 @@ import (
 
 const tryIdleEvery = 500 * time.Millisecond
 
-// stateOf returns a card as it was last seen, and what its verdict depends on.
+// stateOf returns a card as it was last seen, and what its trial depends on.
 func (g *gpus) stateOf(uuid string) (gpu.Device, cardState) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -37,17 +37,17 @@ func (g *gpus) models(uuids []string) (models []string) {
 	return models
 }
 
-// addVerdict withholds a card on which CUDA hasn't run, and returns the problem if it has failed. The caller holds g.mu.
-func (g *gpus) addVerdict(out *hostapi.GPUDevice, d *gpu.Device) (problem string) {
+// addTrial withholds a card on which CUDA hasn't run, and returns the problem if it has failed. The caller holds g.mu.
+func (g *gpus) addTrial(out *hostapi.GPUDevice, d *gpu.Device) (problem string) {
 	if out.Withheld != "" || !usable(d) || slices.Contains(g.noSpec, d.UUID) {
 		return ""
 	}
-	v, found := g.trials.verdict(d.UUID, g.inv.DriverVersion)
+	v, found := g.trials.result(d.UUID, g.inv.DriverVersion)
 	switch {
 	case !found:
-		out.Withheld, out.Untried = aboutGPU(d, "hasn't run CUDA yet"), true
+		out.Verdict, out.Withheld, out.Untried = string(gpuwatch.Doubtful), aboutGPU(d, "hasn't run CUDA yet"), true
 	case v.fault != "":
-		out.Withheld = aboutGPU(d, v.fault)
+		out.Verdict, out.Withheld = string(gpuwatch.Doubtful), aboutGPU(d, v.fault)
 		return out.Withheld
 	case v.Unified: // NVML has no size for such a card
 		out.MemoryMiB = &v.MemoryMiB
@@ -55,20 +55,24 @@ func (g *gpus) addVerdict(out *hostapi.GPUDevice, d *gpu.Device) (problem string
 	return ""
 }
 
-// awaitReady returns once a task's cards are free of challenges and have a current verdict. It fails if one is bad.
+// awaitReady returns once a task's cards are free of challenges, and have a current verdict and trial. It fails if one is bad.
 func (g *gpus) awaitReady(ctx context.Context, uuids []string) error {
-	for _, uuid := range uuids {
-		for g.isExamined(uuid) {
-			if !machine.Sleep(ctx, tryIdleEvery) {
-				return ctx.Err()
-			}
+	for slices.ContainsFunc(uuids, g.isExamined) {
+		if !machine.Sleep(ctx, tryIdleEvery) {
+			return ctx.Err()
 		}
+	}
+	g.awaitOwner(ctx, uuids)
+	for _, uuid := range uuids {
 		device, state := g.stateOf(uuid)
+		if err := g.refuseWithheld(&device); err != nil {
+			return err
+		}
 		if err := g.trials.ensure(ctx, uuid, state, func() bool { return true }); err != nil {
 			return err
 		}
-		if v, _ := g.trials.verdict(uuid, state.driver); v.fault != "" {
-			return errors.New(aboutGPU(&device, v.fault))
+		if v, _ := g.trials.result(uuid, state.driver); v.fault != "" {
+			return unfitError(aboutGPU(&device, v.fault))
 		}
 	}
 	return nil
@@ -88,7 +92,7 @@ func (d *daemon) holder(uuid string) *task {
 	return nil
 }
 
-// tryIdleGPUs gives every card that could be sold a current verdict, until hostd ends.
+// tryIdleGPUs gives every card that could be sold a current trial, until hostd ends.
 func (d *daemon) tryIdleGPUs() {
 	for d.gpus.trials.runner != nil && machine.Sleep(d.ctx, tryIdleEvery) {
 		for _, uuid := range d.gpus.sellable() {
@@ -104,9 +108,9 @@ func (d *daemon) tryIdleGPU(uuid string) {
 		_ = d.gpus.trials.ensure(d.ctx, uuid, state, func() bool { return d.holder(uuid) == nil }) // it fails only when hostd ends
 		return
 	}
-	if _, found := d.gpus.trials.verdict(uuid, state.driver); !found && holder.lease() != 0 {
+	if _, found := d.gpus.trials.result(uuid, state.driver); !found && holder.lease() != 0 {
 		// An earlier hostd has tried the card. A trial beside the task could fail for want of memory.
-		d.gpus.trials.set(uuid, verdict{cardState: state, doubted: true})
+		d.gpus.trials.set(uuid, trialResult{cardState: state, doubted: true})
 	}
 }
 

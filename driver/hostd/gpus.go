@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/driver/cdi"
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/machine"
 )
 
@@ -43,6 +44,7 @@ type gpus struct {
 	sold []string // sell.gpus
 	log  *slog.Logger
 
+	findings gpuwatch.Findings
 	trials   *trials
 	examined sync.Map // the UUIDs of the cards that hold a challenge's table
 
@@ -221,22 +223,17 @@ func (g *gpus) devices() []gpu.Device {
 func (g *gpus) refuse(uuid string) error {
 	devices := g.devices()
 	if devices == nil {
-		g.mu.Lock()
-		last := g.seen[uuid]
-		g.mu.Unlock()
-		if last.UUID = uuid; g.withheld(&last) != "" {
-			return errors.New(g.withheld(&last))
-		}
-		return nil // nothing is known; the CDI specs have the word
+		last, _ := g.stateOf(uuid)
+		return g.refuseWithheld(&last) // if nothing is known, the CDI specs have the word
 	}
 	i := slices.IndexFunc(devices, func(d gpu.Device) bool { return d.UUID == uuid })
 	switch {
 	case i < 0 && g.cards.has(uuid):
-		return fmt.Errorf("GPU %s of this host is gone", uuid)
+		return unfitError(fmt.Sprintf("GPU %s of this host is gone", uuid))
 	case i < 0:
 		return fmt.Errorf("this host has no GPU %s", uuid)
 	case g.withheld(&devices[i]) != "":
-		return errors.New(g.withheld(&devices[i]))
+		return g.refuseWithheld(&devices[i])
 	case !usable(&devices[i]):
 		return fmt.Errorf("GPU %s is divided into MIG devices: a task can only be given one of those", uuid)
 	}
@@ -277,17 +274,20 @@ func (g *gpus) info() *hostapi.GPUInfo {
 		}
 		info.Problems = append(info.Problems, fmt.Sprintf("the GPUs are not known: %v", why))
 		if !driverLoaded() {
-			info.Problems = append(info.Problems, g.cards.missing(nil)...)
+			info.Faulty = g.cards.missing(nil)
+			info.Problems = append(info.Problems, info.Faulty...)
 		}
 		return info
 	}
 	info.DriverVersion, info.CUDAVersion, info.WithoutSpec = g.inv.DriverVersion, g.inv.CUDAVersion, g.noSpec
-	info.Problems = slices.Concat(g.inv.Problems, g.faults(g.inv.Devices))
+	info.Problems = slices.Concat(g.inv.Problems, g.setupFaults(g.inv.Devices))
+	info.Faulty = slices.Concat(g.faulty(g.inv.Devices), g.cards.missing(g.inv.Devices))
 	accounting, sampled, n := true, true, 0
 	for _, d := range g.inv.Devices {
 		device := hostapi.GPUDevice{UUID: d.UUID, Model: d.Model, MemoryMiB: d.MemoryMiB, MIG: d.MIG, Parent: d.Parent, Compute: d.Compute, Withheld: g.withheld(&d)}
-		if problem := g.addVerdict(&device, &d); problem != "" {
-			info.Problems = append(info.Problems, problem)
+		device.Verdict = string(g.verdict(&d).Verdict)
+		if problem := g.addTrial(&device, &d); problem != "" {
+			info.Faulty = append(info.Faulty, problem)
 		}
 		info.Devices = append(info.Devices, device)
 		if !usable(&d) {
@@ -305,7 +305,7 @@ func (g *gpus) info() *hostapi.GPUInfo {
 	case sampled:
 		info.Metering = meteringSampled
 	}
-	info.Problems = append(info.Problems, g.cards.missing(g.inv.Devices)...)
+	info.Problems = append(info.Problems, info.Faulty...)
 	if g.uncovered != nil {
 		info.Problems = append(info.Problems, strings.ReplaceAll(g.uncovered.Error(), "\n", "; "))
 	}

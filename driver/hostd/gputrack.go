@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/meter"
 	"github.com/joulecloud/joule/driver/shim"
@@ -24,7 +26,8 @@ const (
 	gpuPollEvery = time.Second
 	// gpuUnreadAfter is how long readings may be missing before it is flagged.
 	gpuUnreadAfter = 5 * time.Second
-	gpuPollWait    = 4 * time.Second
+	// gpuPollWait outlasts the probe's own limits. Giving up sooner would queue one request after another at a slow probe.
+	gpuPollWait = 2 * time.Minute
 	// gpuFirstWait bounds what a task's start waits for the probe, beyond the time
 	// that it takes anyway.
 	gpuFirstWait = 250 * time.Millisecond
@@ -46,14 +49,17 @@ type gpuTrack struct {
 	container string
 	log       *slog.Logger
 	warned    atomic.Bool   // of a process that isn't the task's
+	isShared  atomic.Bool   // such processes have held more of a device than its owner may
 	first     chan struct{} // closed after the first poll
 	idle      idleWatch
 
 	mu      sync.Mutex
-	since   map[string]uint64 // newest sample that was read
+	series  map[string]*gpuwatch.Series
 	news    map[string]meter.DeviceReading
 	readAt  time.Time // when all devices were read
 	foreign bool      // someone else has used a device
+	goodNs  int64     // when all devices were last seen to work, on CLOCK_MONOTONIC
+	fault   string    // see gpus.death; it stays if the card comes back
 }
 
 // track returns a track that begins now. since is the newest sample that the
@@ -61,23 +67,21 @@ type gpuTrack struct {
 func (t *task) track(since func(uuid string) uint64) *gpuTrack {
 	g := &gpuTrack{
 		gpus: t.d.gpus, devices: t.devices, container: t.record().ContainerID, log: t.log,
-		since: map[string]uint64{}, news: map[string]meter.DeviceReading{}, readAt: time.Now(),
-		first: make(chan struct{}),
+		series: map[string]*gpuwatch.Series{}, news: map[string]meter.DeviceReading{}, readAt: time.Now(),
+		first: make(chan struct{}), goodNs: 1, // before any boundary, since 0 would confirm them all
 	}
 	floor := uint64(time.Now().Add(-sampleLookback).UnixMicro())
 	for _, uuid := range t.devices {
-		if g.since[uuid] = since(uuid); g.since[uuid] == 0 {
-			g.since[uuid] = floor
-		}
+		g.series[uuid] = &gpuwatch.Series{AfterUs: cmp.Or(since(uuid), floor)}
 	}
 	return g
 }
 
-// run polls until ctx ends.
+// run polls until ctx ends, or a device is dead.
 func (g *gpuTrack) run(ctx context.Context) {
 	g.poll(ctx, gpuPollWait)
 	close(g.first)
-	for machine.Sleep(ctx, gpuPollEvery) {
+	for g.cardFault() == "" && machine.Sleep(ctx, gpuPollEvery) {
 		g.poll(ctx, gpuPollWait)
 	}
 }
@@ -94,68 +98,94 @@ func (g *gpuTrack) awaitFirst(ctx context.Context) {
 	}
 }
 
-// poll reads all devices once, if there is a probe to ask.
-func (g *gpuTrack) poll(ctx context.Context, wait time.Duration) {
+// poll reads all devices once, if there is a probe to ask. It reports whether that has decided their verdicts.
+func (g *gpuTrack) poll(ctx context.Context, wait time.Duration) bool {
 	probe := g.gpus.client()
 	if probe == nil {
-		return
+		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	g.mu.Lock()
 	queries := make([]gpu.Query, 0, len(g.devices))
 	for _, uuid := range g.devices {
-		queries = append(queries, gpu.Query{UUID: uuid, SinceUs: g.since[uuid]})
+		queries = append(queries, g.series[uuid].Query(uuid))
 	}
 	g.mu.Unlock()
+	askedNs := machine.Mono()
 	readings, err := probe.Read(ctx, queries)
-	if err != nil {
-		return // a flag comes of it, in time
+	all := err == nil // else a flag comes of it, in time
+	for _, r := range readings {
+		g.gpus.findings.Observe(&r)
+		all = all && r.Error == ""
 	}
-	foreign := g.foreigner(readings)
+	foreign, fault := g.foreigner(readings), g.gpus.death(g.devices)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.foreign = g.foreign || foreign
-	all := true
+	g.foreign, g.fault = g.foreign || foreign, cmp.Or(g.fault, fault)
 	for _, r := range readings {
-		if r.Error != "" {
-			all = false
-			continue
-		}
-		n := g.news[r.UUID]
-		n.UUID, n.Lost = r.UUID, r.Lost
-		if r.EnergyMJ != nil {
-			n.EnergyMJ = r.EnergyMJ
-		}
-		if r.Samples != nil && n.Samples == nil {
-			n.Samples = []meter.Sample{}
-		}
-		for _, s := range r.Samples {
-			n.Samples = append(n.Samples, meter.Sample{AtUs: s.AtUs, Percent: s.Percent})
-			g.idle.add(r.UUID, s)
-			g.since[r.UUID] = max(g.since[r.UUID], s.AtUs)
-		}
-		g.news[r.UUID] = n
+		g.addNews(&r)
 	}
 	if all {
 		g.readAt = time.Now()
 	}
+	if all && g.fault == "" {
+		g.goodNs = max(g.goodNs, askedNs)
+	}
+	return all || g.fault != ""
+}
+
+// addNews keeps a device's counters for the meter's next boundary. The caller holds g.mu.
+func (g *gpuTrack) addNews(r *gpu.Reading) {
+	if r.Error != "" {
+		return
+	}
+	n, now := g.news[r.UUID], time.Now()
+	n.UUID = r.UUID
+	if r.EnergyMJ != nil {
+		n.EnergyMJ = r.EnergyMJ
+	}
+	if r.Samples != nil && n.Samples == nil {
+		n.Samples = []meter.Sample{}
+	}
+	for _, s := range g.series[r.UUID].Take(r.Samples, now) {
+		n.Samples = append(n.Samples, meter.Sample{AtUs: s.AtUs, Percent: s.Percent})
+		g.idle.add(r.UUID, s)
+	}
+	if r.BusyPercent != nil {
+		g.idle.addPolled(r.UUID, gpu.Sample{AtUs: uint64(now.UnixMicro()), Percent: *r.BusyPercent})
+	}
+	g.news[r.UUID] = n
+}
+
+// cardFault returns the reason for the task's end once one of its devices is dead, or "".
+func (g *gpuTrack) cardFault() string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.fault
 }
 
 // foreigner says whether a process that isn't the task's uses its devices.
 func (g *gpuTrack) foreigner(readings []gpu.Reading) bool {
 	found := false
 	for _, r := range readings {
+		var foreignMiB uint64
 		for _, p := range r.Processes {
 			b, err := os.ReadFile(filepath.Join("/proc", strconv.FormatUint(uint64(p.Pid), 10), "cgroup"))
 			if err != nil || strings.Contains(string(b), g.container) {
 				continue // gone meanwhile, or the task's own
 			}
 			found = true
+			if p.MemoryMiB != nil {
+				foreignMiB += *p.MemoryMiB
+			}
 			if g.warned.Swap(true) {
 				continue
 			}
 			g.log.Warn("GPU of a task is used by a process that is not the task's", "gpu", r.UUID, "pid", p.Pid)
+		}
+		if device, _ := g.gpus.stateOf(r.UUID); foreignMiB > gpuwatch.OwnersShareMiB(&device) {
+			g.isShared.Store(true)
 		}
 	}
 	return found
@@ -165,9 +195,11 @@ func (g *gpuTrack) foreigner(readings []gpu.Reading) bool {
 func (g *gpuTrack) take() *meter.GPUReading {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	r := &meter.GPUReading{Unread: time.Since(g.readAt) > gpuUnreadAfter}
+	r := &meter.GPUReading{Unread: time.Since(g.readAt) > gpuUnreadAfter, GoodNs: g.goodNs}
 	for _, uuid := range g.devices {
-		if n, ok := g.news[uuid]; ok {
+		n, ok := g.news[uuid]
+		n.UUID, n.Lost = uuid, g.fault != "" // without one of its devices, the task has no use for the others
+		if ok || n.Lost {
 			r.Devices = append(r.Devices, n)
 		}
 	}

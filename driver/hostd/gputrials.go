@@ -22,24 +22,25 @@ type cudaRunner interface {
 	TryCUDA(ctx context.Context, probe, uuid string) (*gpu.CUDAStart, error)
 }
 
-// trials runs CUDA on cards, and keeps the verdicts. Those are in memory, so every boot begins without any.
+// trials runs CUDA on cards, and keeps the results. Those are in memory, so every boot begins without any.
 type trials struct {
 	cfg    GPUConfig
 	log    *slog.Logger
 	runner cudaRunner    // nil: no card is tried
 	turn   chan struct{} // one trial runs at a time
 
-	mu       sync.Mutex
-	verdicts map[string]verdict // by UUID
+	mu      sync.Mutex
+	results map[string]trialResult // by UUID
+	trying  string                 // the card whose trial runs
 }
 
-// cardState is what a verdict depends on.
+// cardState is what a trial's result depends on.
 type cardState struct {
 	driver string
 	xids   uint64
 }
 
-type verdict struct {
+type trialResult struct {
 	cardState
 	gpu.CUDAStart
 	at      time.Time
@@ -48,21 +49,33 @@ type verdict struct {
 }
 
 func newTrials(cfg GPUConfig, log *slog.Logger) *trials {
-	return &trials{cfg: cfg, log: log, turn: make(chan struct{}, 1), verdicts: map[string]verdict{}}
+	return &trials{cfg: cfg, log: log, turn: make(chan struct{}, 1), results: map[string]trialResult{}}
 }
 
-// verdict returns a card's last verdict with this driver, and whether there is one.
-func (t *trials) verdict(uuid, driver string) (verdict, bool) {
+// result returns a card's last result with this driver, and whether there is one.
+func (t *trials) result(uuid, driver string) (trialResult, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	v, found := t.verdicts[uuid]
+	v, found := t.results[uuid]
 	return v, found && v.driver == driver || t.runner == nil
 }
 
-func (t *trials) set(uuid string, v verdict) {
+func (t *trials) set(uuid string, v trialResult) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.verdicts[uuid] = v
+	t.results[uuid] = v
+}
+
+func (t *trials) setTrying(uuid string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.trying = uuid
+}
+
+func (t *trials) isTrying(uuid string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.trying == uuid
 }
 
 // doubt has cards tried again, because their task has failed.
@@ -70,15 +83,15 @@ func (t *trials) doubt(uuids []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, uuid := range uuids {
-		if v, found := t.verdicts[uuid]; found {
+		if v, found := t.results[uuid]; found {
 			v.doubted = true
-			t.verdicts[uuid] = v
+			t.results[uuid] = v
 		}
 	}
 }
 
 func (t *trials) isDue(uuid string, state cardState) bool {
-	v, found := t.verdict(uuid, state.driver)
+	v, found := t.result(uuid, state.driver)
 	return t.runner != nil && (!found || v.doubted || v.cardState != state || v.fault != "" && time.Since(v.at) > trialRetry)
 }
 
@@ -96,6 +109,8 @@ func (t *trials) ensure(ctx context.Context, uuid string, state cardState, isFre
 	if !t.isDue(uuid, state) || !isFree() {
 		return nil
 	}
+	t.setTrying(uuid)
+	defer t.setTrying("")
 	v := t.run(ctx, uuid)
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -106,21 +121,21 @@ func (t *trials) ensure(ctx context.Context, uuid string, state cardState, isFre
 	return nil
 }
 
-func (t *trials) run(ctx context.Context, uuid string) verdict {
+func (t *trials) run(ctx context.Context, uuid string) trialResult {
 	ctx, cancel := context.WithTimeout(ctx, trialLimit)
 	defer cancel()
 	probe, err := gpu.FindProbe(t.cfg.Probe)
 	if err != nil {
-		return verdict{fault: trialFault(err)}
+		return trialResult{fault: trialFault(err)}
 	}
 	started, err := t.runner.TryCUDA(ctx, probe, uuid)
 	if err != nil {
-		return verdict{fault: trialFault(err)}
+		return trialResult{fault: trialFault(err)}
 	}
 	if started.Unified && !t.cfg.UnifiedMemory {
-		return verdict{fault: "uses the machine's own memory, all of which a task could take through CUDA: set gpu.unified_memory = true in hostd.hcl to allow that, and restart joule-hostd"}
+		return trialResult{fault: "uses the machine's own memory, all of which a task could take through CUDA: set gpu.unified_memory = true in hostd.hcl to allow that, and restart joule-hostd"}
 	}
-	return verdict{CUDAStart: *started}
+	return trialResult{CUDAStart: *started}
 }
 
 // trialFault adds advice to the error of a trial.

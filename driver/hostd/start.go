@@ -198,7 +198,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 		t.gpu.Store(track)
 		trackCtx, stop := context.WithCancel(t.d.ctx)
 		defer stop()
-		t.d.wg.Go(func() { track.run(trackCtx) })
+		t.d.wg.Go(func() { t.watchCards(trackCtx, track) })
 	}
 	startCtx, cancel := context.WithTimeoutCause(ctx, startWait, fmt.Errorf("the runtime didn't start the task within %v", startWait))
 	started, err := p.Started(startCtx)
@@ -269,6 +269,8 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 	}
 	select {
 	case <-p.Done():
+		t.finish(p)
+	case <-t.stuck:
 		t.finish(p)
 	case <-t.d.ctx.Done():
 	}

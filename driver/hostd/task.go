@@ -44,6 +44,7 @@ type task struct {
 	ready    chan struct{}
 	exited   chan struct{}
 	finished chan struct{}
+	stuck    chan struct{} // closed if its processes outlive their kill, in the driver of a dead card
 	// restored is closed once a task of an earlier hostd is as far as that one may have reported. nil: it is already.
 	restored <-chan struct{}
 
@@ -87,6 +88,7 @@ type task struct {
 	asked      atomic.Int64                      // when its status was last asked for, see reconcileStart
 	killsTold  atomic.Bool                       // see checkOOMKills
 	gpuTold    atomic.Bool                       // see checkGPUFault
+	sharedTold atomic.Bool                       // likewise
 	signalled  atomic.Bool                       // a stop, ours or Nomad's, has come as far as its signal
 	vacating   atomic.Bool                       // see vacate
 	collected  atomic.Bool                       // see markCollected
@@ -118,6 +120,7 @@ func (d *daemon) newTask(rec record) *task {
 		ready:    make(chan struct{}),
 		exited:   make(chan struct{}),
 		finished: make(chan struct{}),
+		stuck:    make(chan struct{}),
 		giveUp:   func() {},
 		rec:      rec,
 	}

@@ -14,19 +14,23 @@ func (m *Meter) AppendBinary(b []byte) ([]byte, error) {
 	for extras > 0 && m.Extra[extras-1] == (Extra{}) {
 		extras--
 	}
-	c := coder{b: append(b, binaryVersion+byte(extras))}
-	m.code(&c, extras)
+	first := binaryVersion + byte(extras)
+	if m.UnconfirmedNs != 0 {
+		first |= hasUnconfirmed
+	}
+	c := coder{b: append(b, first)}
+	m.code(&c, first)
 	return c.b, nil
 }
 
 // UnmarshalBinary is the inverse of AppendBinary.
 func (m *Meter) UnmarshalBinary(b []byte) error {
-	if len(b) == 0 || b[0] < binaryVersion || b[0] > binaryVersion+dimension.Extras {
+	if len(b) == 0 || extrasOf(b[0]) < 0 || extrasOf(b[0]) > dimension.Extras {
 		return errors.New("decode meter: unknown version: upgrade hostd")
 	}
 	c := coder{b: b[1:], reading: true}
 	*m = Meter{}
-	if m.code(&c, int(b[0]-binaryVersion)); c.bad || len(c.b) > 0 {
+	if m.code(&c, b[0]); c.bad || len(c.b) > 0 {
 		return errors.New("decode meter: the bytes don't fit")
 	}
 	return nil
@@ -36,9 +40,17 @@ func (m *Meter) UnmarshalBinary(b []byte) error {
 // hostd so still reads the meters of leases that have none.
 const binaryVersion = 1
 
+// hasUnconfirmed is set in the first byte if UnconfirmedNs follows, which release 0.7 doesn't have.
+const hasUnconfirmed = 0x80
+
+func extrasOf(first byte) int { return int(first&^hasUnconfirmed) - binaryVersion }
+
 // code writes or reads the fields. Their order is on disk: a change takes a new version.
-func (m *Meter) code(c *coder, extras int) {
-	for i := range extras {
+func (m *Meter) code(c *coder, first byte) {
+	if first&hasUnconfirmed != 0 {
+		num(c, &m.UnconfirmedNs)
+	}
+	for i := range extrasOf(first) {
 		m.Extra[i].code(c)
 	}
 	num(c, &m.Held.GPUs)

@@ -16,7 +16,13 @@ type GPUReading struct {
 	// UntilUs ends the task's use, in Unix µs: nothing after it counts; 0: it
 	// goes on.
 	UntilUs uint64
+	// GoodNs is when all devices were last seen to work, on CLOCK_MONOTONIC; 0: at the boundary.
+	GoodNs int64
 }
+
+// unconfirmedMaxNs bounds for how long GPU time waits for a good reading. Without a bound, a broken
+// probe would let a task use more than its customer's money covers.
+const unconfirmedMaxNs = 60_000_000_000
 
 // DeviceReading is one GPU's or MIG device's counters.
 type DeviceReading struct {
@@ -111,10 +117,19 @@ func (m *Meter) HoldGPUs(uuids []string, fromUs uint64) {
 	}
 }
 
-// takeGPUs takes a reading's devices in; dtNs is the time since the last
-// boundary. The time up to now counts as lost if the device was lost at either
-// end of it.
+// takeGPUs takes a reading's devices in; dtNs is the time since the last boundary, at fromNs.
+// A device counts as lost from when it was last seen to work, until the boundary at which it is back.
+//
+// The ledger refuses a total that goes down. So the time after the last good reading is left out of
+// the totals until another reading has shown whether the devices still worked.
 func (m *Meter) takeGPUs(r *GPUReading, dtNs, fromNs int64) {
+	nowNs := fromNs + dtNs
+	goodNs := fromNs - m.UnconfirmedNs // earlier time is in a record already
+	m.UnconfirmedNs = 0
+	if r != nil && r.GoodNs != 0 {
+		goodNs = min(max(goodNs, r.GoodNs, nowNs-unconfirmedMaxNs), nowNs)
+		m.UnconfirmedNs = nowNs - goodNs
+	}
 	for i := range m.Devices {
 		d := &m.Devices[i]
 		wasLost := d.Lost
@@ -125,12 +140,15 @@ func (m *Meter) takeGPUs(r *GPUReading, dtNs, fromNs int64) {
 				}
 			}
 		}
-		if d.Lost && !wasLost {
-			d.LostFromNs = fromNs
-			m.Quality |= wire.QualityGPULost
-		}
-		if d.Lost || wasLost {
+		switch {
+		case wasLost:
 			*d.lostNs(m.State) += dtNs
+			m.UnconfirmedNs = 0
+		case d.Lost:
+			d.LostFromNs = goodNs
+			m.Quality |= wire.QualityGPULost
+			*d.lostNs(m.State) += nowNs - goodNs
+			m.UnconfirmedNs = 0
 		}
 	}
 	if r != nil {
@@ -168,6 +186,7 @@ func (d *Device) lostNs(s State) *int64 {
 
 // takeBackLost takes lost time back with the wall time from newNs to oldNs.
 func (m *Meter) takeBackLost(newNs, oldNs int64) {
+	m.UnconfirmedNs = max(m.UnconfirmedNs-(oldNs-newNs), 0)
 	for i := range m.Devices {
 		d := &m.Devices[i]
 		if from := max(newNs, d.LostFromNs); d.Lost && from < oldNs {
@@ -179,6 +198,9 @@ func (m *Meter) takeBackLost(newNs, oldNs int64) {
 // gpuMs is the time that devices were held in a state: per device, so that none
 // is billed while it was gone.
 func (m *Meter) gpuMs(s State, wallNs int64) uint64 {
+	if s == m.State {
+		wallNs -= m.UnconfirmedNs
+	}
 	var sum uint64
 	for i := range m.Held.GPUs {
 		ns := wallNs

@@ -101,6 +101,8 @@ type Meter struct {
 	Devices   []Device `json:"devices,omitempty"`
 	GPUFromUs uint64   `json:"gpu_from_us,omitempty"`
 	GPUUnread bool     `json:"gpu_unread,omitempty"`
+	// UnconfirmedNs is the end of the open segment that GPU time doesn't include yet, see takeGPUs.
+	UnconfirmedNs int64 `json:"unconfirmed_ns,omitempty"`
 
 	Extra [dimension.Extras]Extra `json:"extra,omitzero"`
 }
@@ -142,7 +144,7 @@ func (m *Meter) Freeze(r Reading) error {
 		return fmt.Errorf("freeze in state %s: %w", m.State, ErrState)
 	}
 	m.count(r)
-	m.State, m.SegmentNs = Standby, m.LastNs
+	m.State, m.SegmentNs, m.UnconfirmedNs = Standby, m.LastNs, 0
 	return nil
 }
 
@@ -159,7 +161,7 @@ func (m *Meter) Thaw(r Reading, epoch uint32) error {
 			m.Devices[i].LostActiveNs = 0
 		}
 	}
-	m.State, m.Epoch, m.SegmentNs = Active, epoch, m.LastNs
+	m.State, m.Epoch, m.SegmentNs, m.UnconfirmedNs = Active, epoch, m.LastNs, 0
 	return nil
 }
 
@@ -176,7 +178,7 @@ func (m *Meter) Stop(r Reading) error {
 		m.LastNs -= back
 	}
 	m.count(r)
-	m.State = Ended
+	m.State, m.UnconfirmedNs = Ended, 0
 	return nil
 }
 
@@ -186,7 +188,10 @@ func (m *Meter) StopEstimated(why wire.Quality) error {
 	if m.State != Active && m.State != Standby {
 		return fmt.Errorf("stop in state %s: %w", m.State, ErrState)
 	}
-	m.State = Ended
+	for i := range m.Devices { // nobody will see whether they still worked
+		*m.Devices[i].lostNs(m.State) += m.UnconfirmedNs
+	}
+	m.State, m.UnconfirmedNs = Ended, 0
 	m.Quality |= why | wire.QualityExitEstimated
 	return nil
 }

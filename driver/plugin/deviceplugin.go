@@ -62,7 +62,7 @@ func (p *devicePlugin) Fingerprint(_ *devicepb.FingerprintRequest, stream device
 		ctx, cancel := context.WithTimeout(stream.Context(), fingerprintWait)
 		info, err := hostd.Host(ctx)
 		cancel()
-		next := &devicepb.FingerprintResponse{DeviceGroup: deviceGroups(info.GPU)}
+		next := &devicepb.FingerprintResponse{DeviceGroup: withWithdrawn(deviceGroups(info.GPU), last.GetDeviceGroup())}
 		if last == nil || err == nil && !proto.Equal(next, last) {
 			if err := stream.Send(next); err != nil {
 				return err
@@ -98,6 +98,24 @@ func deviceGroups(info *hostapi.GPUInfo) (groups []*devicepb.DeviceGroup) {
 		if least := g.Attributes["memory"]; d.MemoryMiB != nil && (least == nil || int64(*d.MemoryMiB) < least.GetIntVal()) {
 			g.Attributes["memory"] = intAttr(int64(*d.MemoryMiB))
 			g.Attributes["memory"].Unit = "MiB"
+		}
+	}
+	return groups
+}
+
+// withWithdrawn adds the cards that are no longer for sale, as unhealthy ones. Leaving them out isn't enough:
+// Nomad ignores a fingerprint without devices, and would go on assigning a host's last card.
+func withWithdrawn(groups, before []*devicepb.DeviceGroup) []*devicepb.DeviceGroup {
+	for _, old := range before {
+		i := slices.IndexFunc(groups, func(g *devicepb.DeviceGroup) bool { return g.DeviceName == old.DeviceName })
+		if i < 0 {
+			i = len(groups)
+			groups = append(groups, &devicepb.DeviceGroup{Vendor: old.Vendor, DeviceType: old.DeviceType, DeviceName: old.DeviceName, Attributes: old.Attributes})
+		}
+		for _, card := range old.Devices {
+			if !slices.ContainsFunc(groups[i].Devices, func(d *devicepb.DetectedDevice) bool { return d.ID == card.ID }) {
+				groups[i].Devices = append(groups[i].Devices, &devicepb.DetectedDevice{ID: card.ID})
+			}
 		}
 	}
 	return groups

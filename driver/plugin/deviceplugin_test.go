@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/nomadplugin/devicepb"
 )
 
 func TestOnlyUsableGPUsAreOffered(t *testing.T) {
@@ -19,5 +20,26 @@ func TestOnlyUsableGPUsAreOffered(t *testing.T) {
 	}
 	if want := []string{"2 H100 80", "1 H100 MIG 0", "1 unknown 0"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAWithdrawnCardIsUnhealthyUntilItReturns(t *testing.T) {
+	var last []*devicepb.DeviceGroup
+	for _, step := range []struct {
+		forSale []string
+		want    string
+	}{{[]string{"a", "b"}, "a:true b:true "}, {[]string{"b"}, "b:true a:false "}, {nil, "b:false a:false "}, {[]string{"a"}, "a:true b:false "}} {
+		info := &hostapi.GPUInfo{}
+		for _, uuid := range step.forSale {
+			info.Devices = append(info.Devices, hostapi.GPUDevice{UUID: uuid, Model: "H100"})
+		}
+		last = withWithdrawn(deviceGroups(info), last)
+		got := ""
+		for _, card := range last[0].Devices {
+			got += fmt.Sprintf("%s:%v ", card.ID, card.Healthy)
+		}
+		if len(last) != 1 || got != step.want {
+			t.Errorf("with %q: got %q in %d groups, want %q in one", step.forSale, got, len(last), step.want)
+		}
 	}
 }

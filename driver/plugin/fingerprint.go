@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -124,6 +125,7 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	set("", "1")
 	set(".host", info.Host)
 	set(".class", info.Class)
+	set(".arch", runtime.GOARCH) // Nomad's list of nodes, by which hosts are ranked, lacks its own cpu.arch
 	set(".version", info.Version)
 	set(".cgroup", info.Cgroup)
 	for name, version := range info.Runtimes {

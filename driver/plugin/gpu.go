@@ -69,6 +69,7 @@ func gpuAttributes(info *hostapi.GPUInfo, set func(name string, a *nomadpb.Attri
 	text(".gpu.driver_version", info.DriverVersion)
 	text(".gpu.cuda_version", info.CUDAVersion)
 	text(".gpu.problem", strings.Join(info.Problems, "; "))
+	text(".gpu.faulty", strings.Join(info.Faulty, "; "))
 	var models []string
 	var least *uint64 // memory
 	whole, parts, mig := 0, 0, false

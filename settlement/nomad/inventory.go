@@ -39,6 +39,7 @@ type Node struct {
 	Unguarded bool   // its client doesn't run under `joule nomad-guard`
 	GPUs      int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel  string
+	GPUFault  string // its dead and doubtful cards, in its own words
 	Throttles bool // no task gets more CPU than it reserves
 
 	RuncVersion  string      // by its own word; "": it has no runc, or doesn't say
@@ -110,6 +111,7 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 	n.Unguarded = d.Attributes[confinement.GuardAttribute] != "true"
 	n.ID, n.Supplier = s.ID, d.Attributes["driver.joule.supplier"]
 	n.Throttles = d.Attributes["driver.joule.isolation.cpu_hard_limit"] == "true"
+	n.GPUFault = d.Attributes["driver.joule.gpu.faulty"]
 	n.RuncVersion = d.Attributes["driver.joule.runtime.runc.version"]
 	n.GPUs, _ = strconv.Atoi(d.Attributes["driver.joule.gpu.count"])
 	mbit, _ := strconv.Atoi(d.Attributes["driver.joule.download_mbit"])
@@ -123,8 +125,10 @@ func describeNode(s *api.NodeListStub, d *api.DriverInfo, allocs []*api.Allocati
 		n.Fault = cmp.Or(d.HealthDescription, "the driver is unhealthy")
 	}
 	for _, d := range has.Devices {
-		if d.Type == "gpu" {
-			n.Total.GPUs += int64(len(d.Instances))
+		for _, card := range d.Instances {
+			if d.Type == "gpu" && card.Healthy {
+				n.Total.GPUs++
+			}
 		}
 	}
 	for _, a := range allocs {

@@ -29,6 +29,8 @@ type Requirements struct {
 	Compute   string `json:"compute,omitempty"`    // the least compute capability
 	DiskMiB   int    `json:"disk_mib,omitempty"`   // that the task may fill
 	ImageCUDA string `json:"image_cuda,omitempty"` // the version that the image names
+
+	LackedArch string `json:"lacked_arch,omitempty"` // "amd64" or "arm64", if the image is only for the other
 }
 
 // AnyCUDA turns an image's requirement off.

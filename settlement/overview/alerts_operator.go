@@ -56,6 +56,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 		o.directHostsAlert(ctx, &a)
 		o.unguardedHostsAlert(ctx, &a, "")
 		o.outdatedRuncAlert(ctx, &a, "")
+		o.faultyGPUAlert(ctx, &a, "")
 	}
 	return a.response(servers, hosts, gateways), ctx.Err()
 }

@@ -38,6 +38,7 @@ func (o *Overview) SupplierAlerts(ctx context.Context, name string) (*joulev1.Li
 	}
 	o.unguardedHostsAlert(ctx, &a, name)
 	o.outdatedRuncAlert(ctx, &a, name)
+	o.faultyGPUAlert(ctx, &a, name)
 	if suspended {
 		a.add("supplier_suspended", critical, &joulev1.Target{Kind: "supplier", Supplier: name},
 			name+" is suspended, so its hosts get no work and it gets no payouts.", suspensionAdvice(name))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/cuda"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/internal/market"
@@ -63,7 +64,7 @@ func (o *Overview) Market(ctx context.Context, r *joulev1.GetMarketRequest) (*jo
 	if r.GpuModel == "any" {
 		pattern = "."
 	} else if r.GpuModel != "" {
-		pattern = `(?i)\b` + regexp.QuoteMeta(r.GpuModel) + `\b`
+		pattern = cuda.ModelPattern(r.GpuModel)
 	}
 	need, nodes := sampleTask(int(cmp.Or(r.Cores, 1)), int(cmp.Or(r.MemoryMib, 1024)), pattern), slices.Collect(maps.Values(byHost))
 	need.Location = location

@@ -93,5 +93,6 @@ func fitRun(in *frame.Invocation, o *frame.JobOptions) error {
 		return nil
 	}
 	o.Image, o.ImageBytes, o.Requires.ImageCUDA = image.Pinned, image.Bytes, image.CUDA
+	o.Requires.LackedArch = image.LackedArch
 	return readDefaultCUDA(in, &o.Requires, o.GPUs)
 }

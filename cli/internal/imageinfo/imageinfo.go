@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -23,12 +24,14 @@ import (
 	"github.com/joulecloud/joule/internal/cuda"
 )
 
-// Info describes an image for amd64. Zero fields aren't known.
+// Info describes an image for amd64, or else for arm64. Zero fields aren't known.
 type Info struct {
 	Digest string
 	Bytes  int64   // of its compressed layers
 	Port   int     // its only exposed TCP port
 	CUDA   *string // the version that its variables name; "": they turn the requirement off
+
+	LackedArch *string // "amd64" or "arm64", if it is only for the other; else ""
 }
 
 // Read describes an image. With an error, it returns what it has learned until then.
@@ -55,10 +58,15 @@ func Read(ctx context.Context, image string) (Info, error) {
 	var info Info
 	cached := openCached(ctx, head.Digest)
 	defer func() { _ = cached.Close() }()
-	if json.NewDecoder(cached).Decode(&info) == nil && info.Digest == head.Digest.String() {
+	isCached := json.NewDecoder(cached).Decode(&info) == nil && info.Digest == head.Digest.String()
+	if isCached && info.LackedArch != nil { // release 0.7 has cached less
 		return info, nil
 	}
+	older := info
 	info, err = download(ctx, registry, ref.Context().Digest(head.Digest.String()))
+	if err != nil && isCached {
+		return older, nil
+	}
 	info.Digest = head.Digest.String()
 	if err == nil {
 		text, _ := json.Marshal(info) // plain fields can't fail
@@ -98,10 +106,11 @@ func download(ctx context.Context, registry *remote.Puller, ref name.Reference) 
 		return info, err
 	}
 	info.Digest = found.Digest.String()
-	image, err := found.Image()
+	image, archs, err := chooseImage(found)
 	if err != nil {
 		return info, err
 	}
+	info.LackedArch = new("")
 	manifest, err := image.Manifest()
 	if err != nil {
 		return info, err
@@ -116,12 +125,54 @@ func download(ctx context.Context, registry *remote.Puller, ref name.Reference) 
 	if err != nil {
 		return info, err
 	}
+	archs = append(archs, file.Architecture)
+	hasAMD, hasARM := slices.Contains(archs, "amd64"), slices.Contains(archs, "arm64")
+	switch {
+	case slices.Contains(archs, ""):
+	case hasAMD && !hasARM:
+		*info.LackedArch = "arm64"
+	case hasARM && !hasAMD:
+		*info.LackedArch = "amd64"
+	}
 	info.Port = exposedPort(file)
 	env := cuda.Environment(file.Config.Env)
 	if version := cuda.Required(env); version.Known() || cuda.Disabled(env) {
 		info.CUDA = new(version.String())
 	}
 	return info, nil
+}
+
+// chooseImage returns the image to describe. Of an index, it also returns the architectures, with "" for an entry that names none.
+func chooseImage(found *remote.Descriptor) (_ v1.Image, archs []string, _ error) {
+	if !found.MediaType.IsIndex() {
+		image, err := found.Image()
+		return image, nil, err
+	}
+	index, err := found.ImageIndex()
+	if err != nil {
+		return nil, nil, err
+	}
+	manifest, err := index.IndexManifest()
+	if err != nil {
+		return nil, nil, err
+	}
+	var arm *v1.Hash
+	for _, entry := range manifest.Manifests {
+		if entry.Platform == nil {
+			archs = append(archs, "")
+		} else if entry.Platform.OS == "linux" {
+			archs = append(archs, entry.Platform.Architecture)
+			if entry.Platform.Architecture == "arm64" {
+				arm = &entry.Digest
+			}
+		}
+	}
+	if arm != nil && !slices.Contains(archs, "amd64") {
+		image, err := index.Image(*arm)
+		return image, archs, err
+	}
+	image, err := found.Image()
+	return image, archs, err
 }
 
 func exposedPort(file *v1.ConfigFile) int {

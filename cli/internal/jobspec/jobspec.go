@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/cuda"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/settlement/dimension"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -115,8 +116,12 @@ func (s *Spec) resources() *api.Resources {
 		return r
 	}
 	gpu := &api.RequestedDevice{Name: "nvidia/gpu", Count: new(uint64(s.GPUs))}
-	if s.GPUPattern != "" {
-		gpu.Constraints = []*api.Constraint{api.NewConstraint("${device.model}", "regexp", s.GPUPattern)}
+	pattern := s.GPUPattern
+	if pattern == "" && (s.GPUMemoryMiB == 0 || s.GPUs > 1) { // a slice must be chosen by its size, and NCCL can't join several
+		pattern = cuda.NoSlicePattern
+	}
+	if pattern != "" {
+		gpu.Constraints = []*api.Constraint{api.NewConstraint("${device.model}", "regexp", pattern)}
 	}
 	if s.GPUMemoryMiB > 0 {
 		usable := s.GPUMemoryMiB - s.GPUMemoryMiB/gpuReservedShare

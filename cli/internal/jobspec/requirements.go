@@ -17,7 +17,7 @@ const (
 	typedComputeMeta = "joule_least_compute"
 )
 
-const diskAttribute = "disk_max_mib"
+const diskAttribute, archAttribute = "disk_max_mib", "arch"
 
 // imageCUDA returns the version that the image names, unless the task has no GPU or overrides it.
 func (s *Spec) imageCUDA() cuda.Version {
@@ -35,6 +35,9 @@ func (s *Spec) requirementConstraints() (out []*api.Constraint) {
 	}
 	if s.GPUs > 0 && driver.Known() {
 		out = append(out, nomad.AtLeast(nomad.HostCUDA, driver))
+	}
+	if s.Requires.LackedArch != "" { // hosts of release 0.7 have no such attribute, and so stay eligible
+		out = append(out, Require(archAttribute, "!=", s.Requires.LackedArch))
 	}
 	if s.Requires.DiskMiB > 0 {
 		out = append(out, Require(diskAttribute, ">=", fmt.Sprint(s.Requires.DiskMiB)))
@@ -91,6 +94,9 @@ func RequirementsOf(job *api.Job) nomad.Requirements {
 	for _, c := range job.TaskGroups[0].Constraints {
 		if c.LTarget == Attribute(diskAttribute) {
 			_, _ = fmt.Sscan(c.RTarget, &r.DiskMiB) // other text requires nothing
+		}
+		if c.LTarget == Attribute(archAttribute) {
+			r.LackedArch = c.RTarget
 		}
 	}
 	return r

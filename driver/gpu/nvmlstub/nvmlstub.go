@@ -13,6 +13,7 @@
 //	slice UUID MIG-UUID GI CI               a MIG device of it, with its slices
 //	energy UUID MILLIJOULES
 //	sample UUID MICROSECONDS PERCENT        a utilisation sample
+//	utilization UUID PERCENT                the present one
 //	nosamples UUID                          samples are not supported
 //	process UUID PID MIB                    a process with a compute context
 //	accounting UUID 0|1                     accounting mode
@@ -73,6 +74,7 @@ func Build(tb testing.TB, old bool) *Stub {
 //	retiring UUID 0|1              pages wait to be retired
 //	computemode UUID MODE          2: prohibited
 //	fabric UUID STATE STATUS       2: in progress; 3: completed
+//	recovery UUID ACTION           1: reset; 2: reboot; 4: drain and reset
 //	xid UUID NUMBER                an event, delivered once
 func BuildWithHealth(tb testing.TB) *Stub {
 	tb.Helper()

@@ -13,6 +13,9 @@ func (l *Library) fault(dev nvml.Device) string {
 	if fault := l.fabricFault(dev); fault != "" {
 		return fault
 	}
+	if action := l.recoveryAction(dev); action != nvml.GPU_RECOVERY_ACTION_NONE {
+		return recoveryFault(action)
+	}
 	if l.can("nvmlDeviceGetRemappedRows") {
 		// A remapping that is only pending does no harm: the driver keeps its pages from use.
 		if _, _, _, failed, ret := dev.GetRemappedRows(); ret == nvml.SUCCESS && failed {
@@ -41,6 +44,35 @@ func (l *Library) fault(dev nvml.Device) string {
 		}
 	}
 	return ""
+}
+
+// fatalFault returns why a task can't go on on a device that still answers, or "".
+func (l *Library) fatalFault(dev nvml.Device, uuid string) string {
+	if log := l.xids[uuid]; log != nil && log.fault != "" {
+		return log.fault
+	}
+	// With the other actions, NVIDIA lets work that is running continue.
+	if action := l.recoveryAction(dev); action == nvml.GPU_RECOVERY_ACTION_GPU_RESET || action == nvml.GPU_RECOVERY_ACTION_NODE_REBOOT {
+		return recoveryFault(action)
+	}
+	return ""
+}
+
+// recoveryAction returns the driver's own verdict on a card. Older drivers have none.
+func (l *Library) recoveryAction(dev nvml.Device) nvml.DeviceGpuRecoveryAction {
+	if !l.can("nvmlDeviceGetFieldValues") {
+		return nvml.GPU_RECOVERY_ACTION_NONE
+	}
+	fields := []nvml.FieldValue{{FieldId: nvml.FI_DEV_GET_GPU_RECOVERY_ACTION}}
+	if dev.GetFieldValues(fields) != nvml.SUCCESS || nvml.Return(fields[0].NvmlReturn) != nvml.SUCCESS {
+		return nvml.GPU_RECOVERY_ACTION_NONE
+	}
+	action, _ := value(nvml.ValueType(fields[0].ValueType), fields[0].Value) // an unknown type gives no action
+	return nvml.DeviceGpuRecoveryAction(action)
+}
+
+func recoveryFault(action nvml.DeviceGpuRecoveryAction) string {
+	return fmt.Sprintf("has a fault for which NVIDIA's driver asks for recovery action %d: reboot", action)
 }
 
 // fabricFault reports a card on a board with NVSwitches that hasn't joined their fabric. CUDA then fails with error 802.

@@ -4,10 +4,13 @@ import (
 	"os"
 	"os/exec"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/driver/gpu/nvmlstub"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func TestFabricAndXids(t *testing.T) {
@@ -21,7 +24,7 @@ func TestFabricAndXids(t *testing.T) {
 		t.Fatal(err)
 	}
 	stub.Set(append(lines, "xid GPU-stuck 109", "xid GPU-crashed 31", "xid GPU-crashed 43", "xid GPU-broken 119", "xid GPU-broken 45")...)
-	faults := map[string]string{"GPU-unstarted": "Fabric Manager", "GPU-waiting": "Fabric Manager", "GPU-failed": "failed to join", "GPU-stuck": "Xid 109", "GPU-broken": "Xid 119", "MIG-a": "Xid 119"}
+	faults := map[string]string{"GPU-unstarted": "Fabric Manager", "GPU-waiting": "Fabric Manager", "GPU-failed": "failed to join", "GPU-broken": "Xid 119", "MIG-a": "Xid 119"}
 	xids := map[string]uint64{"GPU-stuck": 1, "GPU-crashed": 2, "GPU-broken": 2, "MIG-a": 2}
 	for range 2 { // a fault outlasts its event
 		inv, err := c.Inventory(t.Context())
@@ -59,4 +62,66 @@ func TestStartCUDA(t *testing.T) {
 			t.Errorf("%q: got %q, %v, want %q", line, out, err, want)
 		}
 	}
+}
+
+func TestAReadingHasFatalErrors(t *testing.T) {
+	stub := nvmlstub.BuildWithHealth(t)
+	lines := []string{"gpu GPU-reset X", "recovery GPU-reset 1", "gpu GPU-reboot X", "recovery GPU-reboot 2", "gpu GPU-drain X", "recovery GPU-drain 4",
+		"gpu GPU-fine X", "recovery GPU-fine 0", "gpu GPU-old X", "gpu GPU-divided X", "mig GPU-divided 1", "slice GPU-divided MIG-a 1 1"}
+	stub.Set(lines...)
+	c := client(t, stub.Path)
+	readOne(t, c, "GPU-fine", 0) // a new probe must subscribe to events without waiting for an inventory
+	stub.Set(append(lines, "xid GPU-divided 119", "xid GPU-fine 109")...)
+	for uuid, want := range map[string]string{"GPU-reset": "action 1", "GPU-reboot": "action 2", "MIG-a": "Xid 119", "GPU-drain": "", "GPU-fine": "", "GPU-old": ""} {
+		if got := readOne(t, c, uuid, 0).Broken; !strings.Contains(got, want) || (got == "") != (want == "") {
+			t.Errorf("%s: got %q, want %q", uuid, got, want)
+		}
+	}
+	if inv, err := c.Inventory(t.Context()); err != nil || !strings.Contains(inv.Devices[2].Fault, "action 4") || inv.Devices[3].Fault != "" {
+		t.Errorf("got %+v, %v, want no new work for the card that is to be drained", inv, err)
+	}
+}
+
+func TestAnUnknownErrorMeansLostOnlyIfTheDriverWorks(t *testing.T) {
+	stub := nvmlstub.Build(t, false)
+	lines := []string{"gpu GPU-a X", "fail nvmlDeviceGetHandleByUUID 999", "fail nvmlDeviceGetHandleByIndex_v2 999"}
+	stub.Set(lines...)
+	c := client(t, stub.Path)
+	if got := readOne(t, c, "GPU-a", 0); !got.Lost {
+		t.Errorf("got %+v, want it lost", got)
+	}
+	stub.Set(append(lines, "fail nvmlDeviceGetCount_v2 999")...)
+	if got := readOne(t, c, "GPU-a", 0); got.Lost || got.Error == "" {
+		t.Errorf("with a broken driver: got %+v, want an error", got)
+	}
+}
+
+func TestACardWithoutSamplesTellsItsUtilisation(t *testing.T) {
+	stub := nvmlstub.Build(t, false)
+	stub.Set("gpu GPU-idle X", "utilization GPU-idle 0", "gpu GPU-busy X", "utilization GPU-busy 0", "sample GPU-busy 5 90",
+		"gpu GPU-jetson X", "utilization GPU-jetson 0", "nosamples GPU-jetson")
+	c := client(t, stub.Path)
+	for uuid, want := range map[string]bool{"GPU-idle": true, "GPU-busy": false, "GPU-jetson": false} {
+		if got := readOne(t, c, uuid, 0); (got.BusyPercent != nil) != want {
+			t.Errorf("%s: got %+v", uuid, got)
+		}
+	}
+}
+
+// Together, the answers take longer than a hang.
+func TestASlowProbeWithAQueueIsNotKilled(t *testing.T) {
+	testkit.Slow(t)
+	stub := nvmlstub.Build(t, false)
+	stub.Set("gpu GPU-a X", "slow nvmlDeviceGetHandleByUUID 100")
+	c := client(t, stub.Path, func(cfg *gpu.Config) { cfg.Hang = 3 * time.Second })
+	readOne(t, c, "GPU-a", 0)
+	var readers sync.WaitGroup
+	for range 40 {
+		readers.Go(func() {
+			if _, err := c.Read(t.Context(), []gpu.Query{{UUID: "GPU-a"}}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	readers.Wait()
 }

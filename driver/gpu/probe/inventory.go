@@ -50,6 +50,7 @@ func (l *Library) inventory() (*gpu.Inventory, error) {
 			inv.Devices = append(inv.Devices, l.migDevices(dev, &d)...)
 		}
 	}
+	l.listed = true
 	return inv, nil
 }
 
@@ -119,6 +120,7 @@ func (l *Library) migDevices(dev nvml.Device, whole *gpu.Device) []gpu.Device {
 		}
 		d.Parent, d.MIG, d.Fault = whole.UUID, nil, whole.Fault
 		d.Compute, d.Xids = whole.Compute, whole.Xids
+		l.xids[d.UUID] = l.xids[whole.UUID]
 		if d.Model == "" {
 			d.Model = whole.Model
 		}

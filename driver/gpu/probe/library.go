@@ -22,7 +22,8 @@ type Library struct {
 	has  map[string]bool
 
 	events nvml.EventSet      // nil: none is open
-	xids   map[string]*xidLog // by UUID
+	xids   map[string]*xidLog // by UUID; a MIG device shares its GPU's
+	listed bool               // an inventory has subscribed to the GPUs' events
 }
 
 // New returns a Library at path, which the first request loads.
@@ -44,6 +45,10 @@ func (l *Library) Answer(req gpu.Request) gpu.Response {
 	case req.Accounting != nil:
 		resp.Accounting, err = l.accounting(req.Accounting)
 	default:
+		if !l.listed {
+			_, _ = l.inventory() // each reading reports its own failure
+		}
+		l.readXids()
 		resp.Read = make([]gpu.Reading, 0, len(req.Read))
 		for _, q := range req.Read {
 			resp.Read = append(resp.Read, l.read(q))
@@ -87,7 +92,7 @@ func (l *Library) shut() {
 	if l.up && l.can("nvmlShutdown") {
 		_ = l.nvml.Shutdown() // whatever it says, we begin anew
 	}
-	l.up, l.events = false, nil
+	l.up, l.listed, l.events = false, false, nil
 	clear(l.has)
 	for _, log := range l.xids {
 		log.watched = false

@@ -16,20 +16,18 @@ func (l *Library) handle(uuid string) (nvml.Device, nvml.Return) {
 		return nil, nvml.ERROR_FUNCTION_NOT_FOUND
 	}
 	dev, ret := l.nvml.DeviceGetHandleByUUID(uuid)
-	if unusable(ret) {
-		// The library says so as well if it comes upon another lost GPU on its way.
-		if found := l.search(uuid); found != nil {
-			return found, nvml.SUCCESS
-		}
+	// A lost GPU often gives an unknown error. The library also fails if it comes upon another lost GPU on its way.
+	if unusable(ret) || ret == nvml.ERROR_UNKNOWN || ret == nvml.ERROR_NOT_FOUND {
+		return l.search(uuid)
 	}
 	return dev, ret
 }
 
-// search looks for a device among the GPUs that answer; nil: it isn't there.
-func (l *Library) search(uuid string) nvml.Device {
+// search looks for a device among the GPUs that answer. If the driver works and the device isn't among them, it is lost.
+func (l *Library) search(uuid string) (nvml.Device, nvml.Return) {
 	n, ret := l.nvml.DeviceGetCount()
 	if ret != nvml.SUCCESS {
-		return nil
+		return nil, ret
 	}
 	for i := range n {
 		dev, ret := l.nvml.DeviceGetHandleByIndex(i)
@@ -38,11 +36,11 @@ func (l *Library) search(uuid string) nvml.Device {
 		}
 		for _, d := range append([]nvml.Device{dev}, l.slices(dev)...) {
 			if got, ret := d.GetUUID(); ret == nvml.SUCCESS && got == uuid {
-				return d
+				return d, nvml.SUCCESS
 			}
 		}
 	}
-	return nil
+	return nil, nvml.ERROR_GPU_IS_LOST
 }
 
 // unusable says whether a result means that nothing runs on the device any more: it is
@@ -56,7 +54,7 @@ func (l *Library) read(q gpu.Query) gpu.Reading {
 	r := gpu.Reading{UUID: q.UUID}
 	dev, ret := l.handle(q.UUID)
 	switch {
-	case unusable(ret), ret == nvml.ERROR_NOT_FOUND:
+	case unusable(ret):
 		r.Lost = true
 		return r
 	case ret != nvml.SUCCESS:
@@ -75,9 +73,13 @@ func (l *Library) read(q gpu.Query) gpu.Reading {
 	if r.Samples, _, ret = l.samples(dev, q.SinceUs); gone(ret) {
 		return r
 	}
+	if r.Samples != nil && len(r.Samples) == 0 {
+		r.BusyPercent = l.busyPercent(dev)
+	}
 	if r.MemoryUsedMiB, ret = l.memoryUsed(dev); gone(ret) {
 		return r
 	}
+	r.Broken = l.fatalFault(dev, q.UUID)
 	r.Processes, ret = l.processes(dev, q.UUID)
 	gone(ret)
 	return r
@@ -99,6 +101,17 @@ func (l *Library) memoryUsed(dev nvml.Device) (*uint64, nvml.Return) {
 		return nil, ret
 	}
 	return ptr(mem.Used >> 20), ret
+}
+
+func (l *Library) busyPercent(dev nvml.Device) *uint8 {
+	if !l.can("nvmlDeviceGetUtilizationRates") {
+		return nil
+	}
+	rates, ret := dev.GetUtilizationRates()
+	if ret != nvml.SUCCESS {
+		return nil
+	}
+	return ptr(uint8(min(rates.Gpu, 100)))
 }
 
 func (l *Library) energy(dev nvml.Device) (*uint64, nvml.Return) {

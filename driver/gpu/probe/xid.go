@@ -8,6 +8,7 @@ import (
 
 // brokenBy has the Xid errors after which NVIDIA's catalogue calls for a reset. Many others can be a program's
 // fault, so a customer could cause them at will. They only make hostd try CUDA on the card again.
+// Xid 109 is one of those, although the catalogue lists it: heavy load causes it, and NVIDIA's device plugin ignores it.
 var brokenBy = map[uint64]string{
 	46:  "it has stopped processing",
 	48:  "a double-bit memory error",
@@ -16,7 +17,6 @@ var brokenBy = map[uint64]string{
 	74:  "an NVLink error",
 	79:  "it has fallen off the bus",
 	95:  "an uncontained memory error",
-	109: "a timeout of a context switch",
 	110: "a security fault",
 	119: "a timeout of its GSP",
 	120: "an error of its GSP",

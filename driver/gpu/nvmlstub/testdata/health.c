@@ -48,6 +48,20 @@ EXPORT nvmlReturn_t nvmlDeviceGetGpuFabricInfo(nvmlDevice_t h, nvmlGpuFabricInfo
 	END
 }
 
+// As in NVIDIA's library, the call succeeds although a field is not supported.
+EXPORT nvmlReturn_t nvmlDeviceGetFieldValues(nvmlDevice_t h, int n, nvmlFieldValue_t *fields) {
+	struct pair p = {0};
+	BEGIN_DEVICE(h)
+	if (!ret) lines("recovery", d, put_pair, &p);
+	for (int i = 0; !ret && i < n; i++) {
+		int known = p.found && fields[i].fieldId == NVML_FI_DEV_GET_GPU_RECOVERY_ACTION;
+		fields[i].nvmlReturn = known ? NVML_SUCCESS : NVML_ERROR_NOT_SUPPORTED;
+		fields[i].valueType = NVML_VALUE_TYPE_UNSIGNED_INT;
+		fields[i].value.uiVal = known ? p.a : 1;
+	}
+	END
+}
+
 static int registered[MAX + 1], delivered;
 
 EXPORT nvmlReturn_t nvmlEventSetCreate(nvmlEventSet_t *set) { memset(set, 1, sizeof *set); BEGIN END }

@@ -328,6 +328,17 @@ EXPORT nvmlReturn_t nvmlDeviceGetSamples(nvmlDevice_t h, nvmlSamplingType_t type
 	END
 }
 
+static void put_percent(void *arg, const char *line) { sscanf(line, "%*s %*s %d", (int *)arg); }
+
+EXPORT nvmlReturn_t nvmlDeviceGetUtilizationRates(nvmlDevice_t h, nvmlUtilization_t *rates) {
+	int percent = -1;
+	BEGIN_DEVICE(h)
+	if (!ret) lines("utilization", d, put_percent, &percent);
+	if (!ret && percent < 0) ret = NVML_ERROR_NOT_SUPPORTED;
+	if (!ret) rates->gpu = percent, rates->memory = 0;
+	END
+}
+
 EXPORT nvmlReturn_t nvmlDeviceGetMigMode(nvmlDevice_t h, unsigned *now, unsigned *pending) {
 	BEGIN_DEVICE(h)
 	if (!ret && d->mig < 0) ret = NVML_ERROR_NOT_SUPPORTED;

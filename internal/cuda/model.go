@@ -1,0 +1,28 @@
+package cuda
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Nomad can't negate a regular expression, so these patterns say which words may follow in a card's name.
+const (
+	modelStart = `(?i)\b`
+	// wholeCard allows no word that begins like "MIG", "Laptop" or "with Max-Q Design".
+	wholeCard = `\b\S*( +([^mlw ]|m[^i]|l[^a]|w[^i])\S*)*$`
+	// NoSlicePattern matches the name of any device but a MIG slice.
+	NoSlicePattern = `^\S*( +([^M ]|M[^I])\S*)*$`
+)
+
+// ModelPattern returns the regular expression for the cards of a model. It matches whole words, so that A10 doesn't match an
+// A100. A slice of such a card, or a laptop's weaker chip of the same name, matches only if the model includes "MIG" or "Laptop".
+func ModelPattern(model string) string { return modelStart + regexp.QuoteMeta(model) + wholeCard }
+
+// ModelOf is the inverse of ModelPattern, also for the pattern of release 0.7, which ends after the model.
+func ModelOf(pattern string) string {
+	model, isCurrent := strings.CutSuffix(pattern, wholeCard)
+	if !isCurrent {
+		model = strings.TrimSuffix(pattern, `\b`)
+	}
+	return strings.ReplaceAll(strings.TrimPrefix(model, modelStart), `\`, "")
+}
