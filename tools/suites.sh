@@ -81,6 +81,9 @@ its_stories TestFrontDoor TestUpgradeToTheFrontDoor TestCurrentNomadCLI TestCurr
 suite market 70 settlement/internal/{hostfront,market,nomadstate}
 its_stories TestMarket TestPlacementByCost TestBenchRegion
 
+suite broken-host 200 internal/{runjudge,startcode} settlement/internal/{market,nomadstate,reliability} cli/batch/retry.go driver/hostd/{begin,start}.go
+its_stories TestSweepsOutliveABrokenHost
+
 suite apps 190 cli/{app,internal/apps} internal/appcontrol settlement/{gateway,leader/capacity,leader/failover}
 its_stories TestCronJobsSecretsAndSleepingApps TestAppWithVolumes TestPageSurvivesItsHost TestPoolFollowsItsUsers TestServicesInDailyLife \
 	TestDaemonsEndDuringADeployment TestPoolThroughPlannedWork TestRedisOutlivesItsHost

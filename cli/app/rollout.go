@@ -147,9 +147,13 @@ func (r *rollout) tell(allocs []*api.AllocationListStub) {
 	}
 }
 
-// count adds a failure. Repeated failures to start on one host say nothing more about the version.
+// count adds a failure. Repeated failures to start on one host say nothing more about the version,
+// and neither does the fault of a host or card. The start limit bounds those.
 func (r *rollout) count(a *api.AllocationListStub, e *api.TaskEvent, cause string) {
 	r.cause = cause
+	if startcode.Of(cmp.Or(e.Message, e.DisplayMessage)).Fault().SparesJob() {
+		return
+	}
 	if e.Type == api.TaskTerminated || nomad.EndedUnready(e.DisplayMessage) {
 		r.failures++
 	} else if _, known := r.cantStart[a.NodeID]; !known {
@@ -203,7 +207,7 @@ func describe(e *api.TaskEvent, s *Spec) (text string, failed bool) {
 		if e.Details["oom_killed"] == "true" {
 			return "the program used more than --memory allows", true
 		}
-		return cmp.Or(e.Message, fmt.Sprint("the program ended with exit code ", e.ExitCode)), true
+		return cmp.Or(startcode.Text(e.Message), fmt.Sprint("the program ended with exit code ", e.ExitCode)), true
 	}
 	return "", false
 }

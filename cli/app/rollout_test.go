@@ -2,6 +2,7 @@ package app
 
 import (
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 )
@@ -17,6 +18,25 @@ func TestEventsNameFlagsAndNotNomadsCommands(t *testing.T) {
 	} {
 		if got, _ := describe(e, &s); got != want {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestAHostsOrCardsFaultIsNoBadVersion(t *testing.T) {
+	for e, isBad := range map[*api.TaskEvent]bool{
+		{Type: api.TaskDriverFailure, DisplayMessage: "no (code: bad_job)"}:      true,
+		{Type: api.TaskDriverFailure, DisplayMessage: "no (code: start_failed)"}: true,
+		{Type: api.TaskTerminated, ExitCode: 1}:                                  true,
+		{Type: api.TaskDriverFailure, DisplayMessage: "no (code: host_failed)"}:  false,
+		{Type: api.TaskDriverFailure, DisplayMessage: "no (code: gpu_withheld)"}: false,
+		{Type: api.TaskTerminated, Message: "gone (code: gpu_lost)"}:             false,
+	} {
+		r := &rollout{cantStart: map[string]time.Time{}}
+		for _, node := range []string{"a", "b"} {
+			r.count(&api.AllocationListStub{NodeID: node}, e, "no")
+		}
+		if got := r.failures >= failuresMax || r.cantStartAnywhere(); got != isBad {
+			t.Errorf("after %+v on two hosts, the version is given up: %v", e, got)
 		}
 	}
 }

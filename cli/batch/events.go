@@ -36,6 +36,8 @@ func (f *follower) outcome() (exit int, err error) {
 		return exit, nil
 	case run.Cause == joulev1.RunCauseCantStart:
 		return 0, failure(exit, "%s can't start: %s", f.name, run.Detail)
+	case run.Cause == joulev1.RunCauseGPUFailed:
+		return 0, failure(exit, "%s has failed: %s", f.name, run.Detail)
 	case run.Cause == joulev1.RunCauseBudget:
 		return 0, failure(exit, "%s can't start: --budget is too small: %s", f.name, run.Detail)
 	}

@@ -40,6 +40,7 @@ type follower struct {
 
 	record    *joulev1.Run // what the judge has found so far
 	verdict   runjudge.Verdict
+	allocs    []*api.AllocationListStub
 	withdrawn string          // why the job is no longer this run's
 	gaveUp    bool            // no other host is left on which to try a failed start
 	isOwn     map[string]bool // by allocation: another run may have taken the job's name
@@ -176,7 +177,11 @@ func (f *follower) judge(ctx context.Context) (job *api.Job, err error) {
 	if err != nil {
 		return nil, err
 	}
-	f.verdict = runjudge.Judge(f.record, facts)
+	before := f.verdict.Attempt
+	f.allocs, f.verdict = facts.Allocs, runjudge.Judge(f.record, facts)
+	if f.verdict.Attempt != before { // the servers may have submitted the job again during a backoff
+		f.retryAt = time.Time{}
+	}
 	return job, nil
 }
 
@@ -235,7 +240,7 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 			return err
 		}
 		f.repeated = f.repeated || old.wroteStdout
-		f.printStatus("%s: its host was lost or drained, restarting on %s", f.name, a.NodeName)
+		f.printStatus("%s: %s, restarting on %s", f.name, f.whyMoved(old), a.NodeName)
 	}
 	f.events.Emit(events.Placement, events.Fields{"host": a.NodeName})
 	f.attempt = f.startAttempt(ctx, a.ID)
@@ -245,6 +250,15 @@ func (f *follower) attach(ctx context.Context, a *api.AllocationListStub) error 
 		f.attempt.taskEnded()
 	}
 	return nil
+}
+
+func (f *follower) whyMoved(old *attempt) string {
+	for _, ended := range f.record.Attempts {
+		if ended.AllocId == old.alloc && ended.Cause == joulev1.RunCauseGPUFailed {
+			return "its GPU has failed"
+		}
+	}
+	return "its host was lost or drained"
 }
 
 func (f *follower) checkWait() error {
@@ -269,7 +283,8 @@ func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) erro
 		if why == "" || e.ModifyIndex < *job.JobModifyIndex {
 			continue
 		}
-		f.gaveUp = f.attempt == nil && f.verdict.Attempt.GetCause() == joulev1.RunCauseCantStart && !lacksOnlyRoom(e.FailedTGAllocs)
+		mayBeBad := f.attempt == nil && f.verdict.Attempt.GetCause() == joulev1.RunCauseCantStart && !f.verdict.Fault.SparesJob()
+		f.gaveUp = mayBeBad && !lacksOnlyRoom(e.FailedTGAllocs)
 		if !f.gaveUp {
 			f.printStatus("%s waits for a host: %s%s", f.name, why, runjudge.CapAdvice(e.FailedTGAllocs))
 		}

@@ -8,23 +8,29 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/internal/jobspec"
+	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/startcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // retryElsewhere submits the job again without the host on which it couldn't start. Only another host
 // can show whether the fault is the job's. It reports false if no other host fits, or enough were tried.
+// It waits for a busy host, unless the job would fail there too.
 func (f *follower) retryElsewhere(ctx context.Context, job *api.Job, failed *joulev1.RunAttempt) (retried bool, _ error) {
 	group := job.TaskGroups[0]
-	if len(nomad.AvoidedHosts(group))+1 >= nomad.StartTries {
+	if f.verdict.Alloc == nil || !runjudge.TriesElsewhere(f.verdict.Alloc, f.allocs, nomad.AvoidedHosts(group)) {
 		return false, nil
 	}
+	constraints := group.Constraints
 	group.Constrain(nomad.AvoidHost(failed.Host))
 	plan, _, err := f.nomad.Jobs().Plan(job, false, f.writeOptions(ctx))
 	if err != nil {
 		return false, err
 	}
-	if len(plan.FailedTGAllocs) > 0 && !lacksOnlyRoom(plan.FailedTGAllocs) {
+	waits := f.verdict.Fault != startcode.Job && lacksOnlyRoom(plan.FailedTGAllocs)
+	if len(plan.FailedTGAllocs) > 0 && !waits {
+		group.Constraints = constraints
 		return false, nil
 	}
 	_, _, err = f.nomad.Jobs().EnforceRegister(job, *job.JobModifyIndex, f.writeOptions(ctx))

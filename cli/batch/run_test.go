@@ -30,6 +30,8 @@ type fakeNomad struct {
 
 	resubmitted api.AllocationListStub // appears if the job is submitted again
 
+	unplaced *api.AllocationMetric // what a plan finds; nil: room
+
 	mu  sync.Mutex
 	job *api.Job
 }
@@ -57,6 +59,8 @@ func (n *fakeNomad) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 	case r.Method == http.MethodDelete:
 		n.job.Stop = new(true)
+	case p == "/v1/job/j/plan" && n.unplaced != nil:
+		answer = api.JobPlanResponse{FailedTGAllocs: map[string]*api.AllocationMetric{"run": n.unplaced}}
 	case p == "/v1/job/j":
 		answer = n.job
 	case strings.HasSuffix(p, "/allocations"):
@@ -94,6 +98,11 @@ func TestRunNeverHidesAFault(t *testing.T) {
 	restarted := &api.TaskEvent{Type: api.TaskTerminated, Message: "the host restarted (code: interrupted)"}
 	done, cutOff := looks{{deadAlloc(1, "run", exited)}}, deadAlloc(1, "stop", killing, exited)
 	whole := map[string]string{"main.stdout.0": "a", "main.stdout.1": "b"}
+	refused := func(why string) looks {
+		return looks{{deadAlloc(1, "run", &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: why})}}
+	}
+	busy, noHost := &api.AllocationMetric{NodesExhausted: 1}, &api.AllocationMetric{}
+	deadCard, quiet := &api.TaskEvent{Type: api.TaskTerminated, Message: "GPU 0 is gone (code: gpu_lost)"}, map[string]string{"main.stdout.0": ""}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for name, c := range map[string]struct {
@@ -109,6 +118,12 @@ func TestRunNeverHidesAFault(t *testing.T) {
 		"debt":               {&fakeNomad{allocs: looks{{deadAlloc(1, "run", owes)}, {deadAlloc(2, "run", exited)}}, logs: whole}, 0, "ab", `waits: customer "x" owes`},
 		"never replaced":     {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", killing)}}, resubmitted: deadAlloc(2, "run", exited), logs: whole}, 0, "ab", "waits: it was stopped"},
 		"host restarted":     {&fakeNomad{allocs: looks{{deadAlloc(1, "run", restarted)}}, resubmitted: deadAlloc(2, "run", exited), logs: map[string]string{"main.stdout.0": ""}}, 0, "", "restarting on"},
+		"a dead card":        {&fakeNomad{allocs: looks{{deadAlloc(1, "run", deadCard)}}, resubmitted: deadAlloc(2, "run", exited), logs: quiet}, 0, "", "its GPU has failed, restarting on"},
+		"two dead cards":     {&fakeNomad{allocs: looks{{deadAlloc(1, "run", deadCard)}}, resubmitted: deadAlloc(2, "run", deadCard), logs: quiet}, 125, "", "j has failed: a second GPU"},
+		"a withheld card":    {&fakeNomad{allocs: refused("in use (code: gpu_withheld)"), resubmitted: deadAlloc(2, "run", exited), logs: whole}, 0, "ab", "waits: in use"},
+		"a broken host":      {&fakeNomad{allocs: refused("full (code: host_failed)"), unplaced: busy, resubmitted: deadAlloc(2, "run", exited), logs: whole}, 0, "ab", "trying another host"},
+		"a broken sole host": {&fakeNomad{allocs: refused("full (code: host_failed)"), unplaced: noHost, resubmitted: deadAlloc(2, "run", exited), logs: whole}, 0, "ab", "waits: full"},
+		"a bad image":        {&fakeNomad{allocs: refused("no image (code: bad_job)"), unplaced: busy, resubmitted: deadAlloc(2, "run", exited)}, 1, "", "can't start: no image"},
 		"began twice":        {&fakeNomad{allocs: looks{{cutOff}, {cutOff, deadAlloc(2, "run", exited)}}, logs: whole}, 123, "abab", "more than once"},
 		"drained when done":  {&fakeNomad{allocs: looks{{deadAlloc(1, "stop", exited), deadAlloc(2, "run", killing)}}, logs: whole}, 0, "ab", ""},
 	} {

@@ -225,6 +225,8 @@ type Exit struct {
 	Reason    string `json:"reason,omitempty"`   // stopped by us, in plain words: "stopped: the customer's funds ran out"
 	MayPass   bool   `json:"may_pass,omitempty"` // Error may be gone at the next try here: a registry was busy
 	Unsuited  bool   `json:"unsuited,omitempty"` // Error is that the image needs a newer driver
+
+	StartCode startcode.Code `json:"start_code,omitempty"` // whose fault Error is; "": unclear, or hostd is older
 }
 
 // StopRequest asks for a signal, then for SIGKILL after the timeout.

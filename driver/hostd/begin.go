@@ -37,6 +37,9 @@ func (t *task) begin(ctx context.Context) {
 	}
 	// There is no lease, and nothing of the task is left.
 	t.d.forget(t)
+	if failure, ok := errors.AsType[*hostapi.Error](err); ok && failure.Code == hostapi.ErrInternal {
+		failure.StartCode = startcode.HostFailed
+	}
 	t.start = err
 	close(t.ready)
 }

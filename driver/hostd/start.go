@@ -4,9 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/container"
 	"github.com/joulecloud/joule/driver/gpu"
@@ -15,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/driver/shim"
 	"github.com/joulecloud/joule/internal/confinement"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/taskconfig"
 )
 
@@ -285,6 +291,7 @@ func (t *task) notStarted(cause error) {
 	_, noServer := errors.AsType[*session.UnavailableError](cause)
 	exit := hostapi.Exit{Error: cause.Error(), MayPass: noServer || image.IsTransient(cause) || errors.Is(cause, errNoMajority)}
 	exit.Unsuited = errors.Is(cause, container.ErrUnsuited)
+	exit.StartCode = t.d.cfg.startCodeOf(cause)
 	if reason := t.record().StopReason; reason != "" {
 		exit.Reason = reason
 	}
@@ -302,6 +309,31 @@ func (t *task) notStarted(cause error) {
 	t.end(end)
 	close(t.ready)
 	t.clearAway()
+}
+
+// startCodeOf says whose fault a failed start is, or returns "" if only another host can tell.
+func (c *Config) startCodeOf(cause error) startcode.Code {
+	var answer interface{ RegistryStatus() int }
+	if errors.As(cause, &answer) {
+		lacksLogin := answer.RegistryStatus() == http.StatusUnauthorized && c.Images.AuthFile == "" // else the supplier's login may have expired
+		if lacksLogin || answer.RegistryStatus() == http.StatusNotFound {
+			return startcode.BadJob
+		}
+	}
+	// The runtime has only words, and begins those about the command with "exec".
+	if failed, ok := errors.AsType[*shim.StartError](cause); ok && strings.HasPrefix(failed.Message, "exec") {
+		return startcode.BadJob
+	}
+	if file, ok := errors.AsType[*fs.PathError](cause); ok && c.isDiskFault(file) {
+		return startcode.HostFailed
+	}
+	return ""
+}
+
+// isDiskFault reports whether hostd can't write one of its own files.
+func (c *Config) isDiskFault(file *fs.PathError) bool {
+	isOwn := strings.HasPrefix(file.Path, c.DataDir+"/") || strings.HasPrefix(file.Path, c.Images.CacheDir+"/")
+	return isOwn && slices.Contains([]error{unix.ENOSPC, unix.EROFS, unix.EIO, unix.EPERM}, file.Err)
 }
 
 // clearAway removes what there is of a task that failed to start.

@@ -12,10 +12,14 @@ import (
 // noImageError says in plain words why a registry gives no image of that name.
 type noImageError struct {
 	message string
+	status  int   // of HTTP
 	err     error // the registry's answer
 }
 
 func (e *noImageError) Error() string { return e.message }
+
+// RegistryStatus lets hostd tell a wrong name from a refusal of this host.
+func (e *noImageError) RegistryStatus() int { return e.status }
 
 func (e *noImageError) Unwrap() error { return e.err }
 
@@ -39,10 +43,10 @@ func explainNoImage(ref name.Reference, err error) error {
 	switch code {
 	case http.StatusNotFound:
 		return &noImageError{fmt.Sprintf("%s has no image %s %s: check the name, and its tag or digest",
-			registry, ref.Context().RepositoryStr(), ref.Identifier()), err}
+			registry, ref.Context().RepositoryStr(), ref.Identifier()), http.StatusNotFound, err}
 	case http.StatusUnauthorized, http.StatusForbidden:
 		return &noImageError{fmt.Sprintf("%s refuses it (%d): there is no such image, or it takes a login that may read it (auth in the task's config, or the supplier's)",
-			registry, answer.StatusCode), err}
+			registry, answer.StatusCode), answer.StatusCode, err}
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -162,7 +163,7 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case st.State == hostapi.StateExited && st.Pid == 0 && st.Exit != nil && st.Exit.Error != "":
 		d.abandon(cfg.Id)
-		code := startcode.Other
+		code := cmp.Or(st.Exit.StartCode, startcode.Other)
 		if st.Exit.Unsuited {
 			code = startcode.Unsuited
 		}

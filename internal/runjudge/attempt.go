@@ -125,7 +125,7 @@ func causeWithoutExit(a *api.AllocationListStub, hasStarted bool) (cause, detail
 		return joulev1.RunCauseStopped, cmp.Or(why, "it was stopped")
 	case LacksBudget(why):
 		return joulev1.RunCauseBudget, why
-	case code == startcode.CannotPay:
+	case code.Fault() == startcode.Customer:
 		return joulev1.RunCauseNoMoney, why
 	}
 	return joulev1.RunCauseCantStart, cmp.Or(why, "its command didn't start")
@@ -134,7 +134,7 @@ func causeWithoutExit(a *api.AllocationListStub, hasStarted bool) (cause, detail
 // failureMessage says why a task didn't start, or why its Nomad client killed it.
 func failureMessage(a *api.AllocationListStub) string {
 	for _, e := range taskState(a).Events {
-		if e != nil && (e.FailsTask || slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, api.TaskKilling}, e.Type)) {
+		if e != nil && (e.FailsTask || slices.Contains([]string{api.TaskDriverFailure, api.TaskSetupFailure, api.TaskFailedValidation, taskHookFailed, api.TaskKilling}, e.Type)) {
 			return e.DisplayMessage
 		}
 	}
@@ -145,7 +145,7 @@ func failureMessage(a *api.AllocationListStub) string {
 func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent) {
 	code, message := startcode.Parse(end.Message)
 	// Hosts up to release 0.6 report a kill of any process at any time, also if the command has survived it.
-	hadKill := end.Details["oom_killed"] == "true" && !strings.HasPrefix(message, "stopped")
+	hadKill := end.Details["oom_killed"] == "true" && !strings.HasPrefix(message, "stopped") && code.Fault() != startcode.Card
 	attempt.Detail = strings.TrimPrefix(message, "stopped: ")
 	switch {
 	case hadKill && (end.ExitCode == exitKilled || end.ExitCode == 0):
@@ -156,8 +156,10 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 		attempt.Cause = f.LeaseCauses[attempt.AllocId]
 	case code == startcode.NoClient:
 		attempt.Cause, attempt.ExitCode = joulev1.RunCauseStopped, new(int32(exitcode.Stopped))
-	case code == startcode.Interrupted:
+	case code.Fault() == startcode.Host:
 		attempt.Cause = joulev1.RunCauseHostLost
+	case code.Fault() == startcode.Card:
+		attempt.Cause = joulev1.RunCauseGPUFailed
 	case strings.HasSuffix(message, startcode.OwnersStop):
 		attempt.Cause = joulev1.RunCauseMoved
 	default:

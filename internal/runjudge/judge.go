@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/exitcode"
+	"github.com/joulecloud/joule/internal/startcode"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -21,7 +22,10 @@ const (
 	// clientWait outlasts the longest pause before an attached client submits its job again.
 	clientWait = 90 * time.Second
 	// HostFailuresMax bounds how often hosts can make a run start again by their own word, as by claiming a restart.
+	// Failed starts have a count of their own.
 	HostFailuresMax = 10
+	// deadCardsMax ends a run, because its program may be what kills the cards.
+	deadCardsMax = 2
 )
 
 // The exit codes that Joule gives a meaning, besides those of package exitcode.
@@ -87,6 +91,7 @@ type Verdict struct {
 	Attempt  *joulev1.RunAttempt     // that decides the run's state; nil: it has none
 	Alloc    *api.AllocationListStub // of Attempt; nil: Nomad doesn't have it
 	Resubmit bool                    // the run can go on, but only if its job is submitted again (rule R4)
+	Fault    startcode.Fault         // of Alloc's start, if that has failed
 }
 
 // Judge brings a run's record up to date. The record may be empty, or have attempts with what their hosts have
@@ -109,6 +114,9 @@ func Judge(run *joulev1.Run, f Facts) Verdict {
 		last, counted = run.Attempts[i], run.Attempts[:i+1]
 	}
 	v := Verdict{Attempt: last, Alloc: f.alloc(last)}
+	if v.Alloc != nil {
+		v.Fault = Blame(v.Alloc, f.Allocs)
+	}
 	v.Resubmit = f.Job == Dead && f.canGoOn(run, v)
 	f.setState(run, v)
 	sumFiles(run, counted)
@@ -149,28 +157,46 @@ func decisive(run *joulev1.Run) (last *joulev1.RunAttempt) {
 	return last
 }
 
+// tally counts a run's attempts since its last retry.
+type tally struct {
+	hasRun                                bool
+	hostFailures, failedStarts, deadCards int
+}
+
+func (f *Facts) tally(run *joulev1.Run) (t tally) {
+	for _, attempt := range run.Attempts {
+		if attempt.Retry != run.Retries {
+			continue
+		}
+		t.hasRun = t.hasRun || hasStarted(attempt)
+		switch a := f.alloc(attempt); {
+		case attempt.Cause == joulev1.RunCauseGPUFailed:
+			t.deadCards++
+		case a == nil || !isWanted(a) || attempt.Cause == joulev1.RunCauseNoMoney:
+		case attempt.Cause != joulev1.RunCauseCantStart:
+			t.hostFailures++
+		case Blame(a, f.Allocs) != startcode.Card:
+			t.failedStarts++
+		}
+	}
+	return t
+}
+
 // canGoOn reports whether the last attempt has ended for a reason that another attempt needn't meet.
 func (f *Facts) canGoOn(run *joulev1.Run, v Verdict) bool {
 	if v.Alloc == nil || run.EndedUnixMs != 0 && run.EndedUnixMs == v.Attempt.EndedUnixMs { // its end may have been announced
 		return false
 	}
-	hasRun, failures := false, 0
-	for _, attempt := range run.Attempts {
-		if attempt.Retry != run.Retries {
-			continue
-		}
-		hasRun = hasRun || attempt.StartedUnixMs != 0
-		if a := f.alloc(attempt); a != nil && isWanted(a) && attempt.Cause != joulev1.RunCauseNoMoney {
-			failures++
-		}
-	}
+	t := f.tally(run)
 	switch v.Attempt.Cause {
 	case joulev1.RunCauseHostLost, joulev1.RunCauseMoved:
-		return failures < HostFailuresMax
+		return t.hostFailures < HostFailuresMax
+	case joulev1.RunCauseGPUFailed:
+		return t.deadCards < deadCardsMax
 	case joulev1.RunCauseCantStart:
-		return hasRun && failures < HostFailuresMax
+		return (t.hasRun || v.Fault.SparesJob()) && t.failedStarts < HostFailuresMax
 	case joulev1.RunCauseStopped: // Nomad stops a replacement if it takes a returning host's report for success
-		return !isWanted(v.Alloc) || missedClient(v.Attempt) && !f.Detached && failures < HostFailuresMax
+		return !isWanted(v.Alloc) || missedClient(v.Attempt) && !f.Detached && t.hostFailures < HostFailuresMax
 	case joulev1.RunCauseNoMoney:
 		return !f.Detached && v.Attempt.StartedUnixMs == 0
 	}
@@ -228,6 +254,9 @@ func (f *Facts) setState(run *joulev1.Run, v Verdict) {
 	default:
 		run.State, run.Cause, run.Detail = stateAfter(last), last.Cause, last.Detail
 		run.ExitCode, run.EndedUnixMs = last.ExitCode, last.EndedUnixMs
+	}
+	if run.Cause == joulev1.RunCauseGPUFailed && f.tally(run).deadCards >= deadCardsMax {
+		run.Detail = "a second GPU has failed under it, so its program may be the cause: " + run.Detail
 	}
 }
 

@@ -23,6 +23,8 @@ const (
 	GPUWithheld  Code = "gpu_withheld"    // the card that Nomad has assigned is no longer for sale, so the task didn't start
 	GPULost      Code = "gpu_lost"        // the task ran until one of its cards vanished
 	GPUCrashed   Code = "gpu_crashed"     // the task ran until one of its cards had a fatal error, which a program can provoke
+	BadJob       Code = "bad_job"         // the registry has no such image, or the command can't be executed
+	HostFailed   Code = "host_failed"     // the host can't write its own files, or make the task's network
 	Other        Code = "start_failed"
 )
 
@@ -33,10 +35,16 @@ const OwnersStop = "stopped: the host's owner needs the machine"
 // Wrap appends a code to an error.
 func Wrap(err error, code Code) error { return fmt.Errorf("%w (code: %s)", err, code) }
 
+// noNetwork begins the message of Nomad's client, which has no codes, when a network plugin has failed.
+const noNetwork = `failed to setup alloc: pre-run hook "network" failed`
+
 var suffix = regexp.MustCompile(` \(code: ([a-z_]+)\)$`)
 
 // Parse splits the message of a task event into its code, and its text for people.
 func Parse(message string) (code Code, text string) {
+	if strings.HasPrefix(message, noNetwork) {
+		return HostFailed, message
+	}
 	text = message
 	if _, inner, wrapped := strings.Cut(text, " desc = "); wrapped { // by gRPC
 		text = inner

@@ -34,3 +34,14 @@ func TestParse(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyNomadReportsAFailedNetwork(t *testing.T) {
+	for message, want := range map[string]Code{
+		noNetwork + ": plugin bridge failed":                    HostFailed,
+		"rpc error: code = Unknown desc = " + noNetwork + ": x": Other, // a driver's error may quote the customer
+	} {
+		if got := Of(message); got != want {
+			t.Errorf("%q gives %s", message, got)
+		}
+	}
+}

@@ -50,12 +50,12 @@ func (p *parts) openMarket(cfg *Config, sc *server.Config) error {
 		return err
 	}
 	sc.Market, sc.Examiner = rules, examiner.New(every, p.node, p.log)
-	sc.WarmImages = &market.WarmImages{}
+	sc.WarmImages, sc.CardKillers = &market.WarmImages{}, p.nomad.state.StoppedCardKillers
 	p.gpuRounds = &examiner.GPURounds{Store: p.nomad.Client, HeldGPUs: p.heldGPUs, Log: p.log}
 	sc.Examiner.GPURounds = p.gpuRounds
 	p.starts = &reliability.Starts{State: p.nomad.state, Nomad: p.nomad.API(), Log: p.log}
 	addressChangedAt := func(id ledger.HostID) time.Time { return p.server.AddressChangedAt(id) } // the server is made later
-	p.judge = &reliability.Judge{Node: p.node, Starts: p.starts.Proved, Hosts: p.nomad, AddressChangedAt: addressChangedAt, Log: p.log}
+	p.judge = &reliability.Judge{Node: p.node, Starts: p.starts.Proved, Doubts: p.starts.Doubts, Hosts: p.nomad, AddressChangedAt: addressChangedAt, Log: p.log}
 	online := func(id ledger.HostID) bool { return p.server.Silent(uint32(id)) < offlineAfter }
 	ranker := market.Ranker{Rules: rules, Ledger: p.node, Online: online, FailedFor: p.starts.FailedFor, Suspects: p.starts.Suspects, Warm: sc.WarmImages}
 	p.market = market.New(ranker, p.nomad.API(), p.nomad.state, p.log)
@@ -81,5 +81,6 @@ func (p *parts) marketDuties() []leader.Duty {
 			}
 			return p.market.SpreadOut(ctx, job, alloc)
 		}}
-	return []leader.Duty{steering.Run, p.judge.Run, respreader.Run}
+	cards := &reliability.Cards{State: p.nomad.state, Stop: p.tenants.StopJob, Log: p.log}
+	return []leader.Duty{steering.Run, p.judge.Run, respreader.Run, cards.Run}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // StartTries is on how many hosts a task that can't start is tried.
-const StartTries = 3
+const StartTries = runjudge.StartTries
 
 // StartFailure returns why the driver couldn't start an allocation of which no task ever ran, and
 // when. It returns "" for any other allocation.
@@ -30,18 +30,11 @@ func StartFailureCode(a *api.AllocationListStub) startcode.Code {
 	return startcode.Of(startFailureMessage(a))
 }
 
-func startFailureMessage(a *api.AllocationListStub) (message string) {
-	if a.ClientStatus != api.AllocClientStatusFailed || HasStarted(a) {
+func startFailureMessage(a *api.AllocationListStub) string {
+	if a.ClientStatus != api.AllocClientStatusFailed {
 		return ""
 	}
-	for _, state := range a.TaskStates {
-		for _, e := range present(valueOr(state, api.TaskState{}).Events) {
-			if e.Type == api.TaskDriverFailure || e.Type == api.TaskSetupFailure {
-				message = e.DisplayMessage
-			}
-		}
-	}
-	return message
+	return runjudge.StartFailure(a)
 }
 
 // EndedUnready reports whether a driver's failure is that of a program which ran, but ended before it was ready.

@@ -78,6 +78,7 @@ func (o *Overview) CustomerAlerts(ctx context.Context, name string) (*joulev1.Li
 			all.Text, all.Target = fmt.Sprintf("%s jobs %s: %s.", number(len(jobs)), kind.many, namesOf(jobs, jobName)), self
 		})
 	}
+	o.cardAlerts(&a, c)
 	if err := o.verdictAlerts(ctx, &a, c); err != nil {
 		return nil, err
 	}

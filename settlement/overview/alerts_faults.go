@@ -3,6 +3,8 @@ package overview
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -64,4 +66,26 @@ func (h *host) quarantineCondition() *joulev1.Condition {
 	}
 	return condition(critical, "quarantined", "it is quarantined, because "+why,
 		"Run `joule doctor` on the machine. At "+trial+" it gets a test task, and takes work again if that runs.")
+}
+
+// brokenHostAlerts adds the hosts that have failed a start by their own word. That needs no proof, since it changes no rank.
+func brokenHostAlerts(a *alerts, broken map[string]string) {
+	hosts := slices.Sorted(maps.Keys(broken))
+	fold(a, hosts, func(host string) *joulev1.Alert {
+		return alert("host_cant_start", warning, &joulev1.Target{Kind: "capacity", Name: host}, phrase(host)+" fails to start tasks: "+phrase(broken[host])+".",
+			"Its tasks wait for other hosts. `joule doctor` on the machine checks it.")
+	}, func(all *joulev1.Alert) {
+		all.Text = number(len(hosts)) + " hosts fail to start tasks: " + phrase(few(hosts)) + "."
+	})
+}
+
+// cardAlerts adds a customer's jobs that were stopped for crashing cards.
+func (o *Overview) cardAlerts(a *alerts, c ledger.Customer) {
+	if o.src.CardKillers == nil {
+		return
+	}
+	for _, killer := range o.src.CardKillers(c.Namespace) {
+		a.add("job_crashes_gpus", warning, &joulev1.Target{Kind: "job", Customer: c.Name, Name: killer.Job.ID},
+			phrase(killer.Job.ID)+" was stopped: "+killer.Why+".", "Its program may be the cause. Check its output, then deploy or submit it again.")
+	}
 }

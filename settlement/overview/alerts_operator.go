@@ -68,7 +68,10 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 	target := about("capacity")
 	if err := o.eachHost(ctx, 0, 0, o.knownNodes(ctx), func(l *ledger.Ledger, h *host) bool {
 		all.add(h)
-		if h.state == hostUnhealthy || h.state == hostNotInNomad {
+		if h.state == hostUnhealthy {
+			faulty = append(faulty, h.Name+" ("+phrase(h.node.Fault)+")")
+		}
+		if h.state == hostNotInNomad {
 			faulty = append(faulty, h.Name)
 		}
 		if h.state == hostSilent {

@@ -6,7 +6,9 @@ import (
 	"time"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
 )
 
@@ -65,7 +67,7 @@ func TestGatewaysProbes(t *testing.T) {
 func TestHostsThatAreOnlineButTakeNoWork(t *testing.T) {
 	w, ctx := newWorld(t), t.Context()
 	w.nodes[0].Open, w.nodes[0].Fault = false, "hostd isn't running"
-	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING hosts_faulty: 1 host is online but takes no new work: h1.")
+	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "WARNING hosts_faulty: 1 host is online but takes no new work: h1 (hostd isn't running).")
 	w.nodes = w.nodes[:1]
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL no_host_takes_work: No host takes new work: 1 is unreachable for Nomad, 1 has a fault.")
 	if got := w.o.Resting(ctx); got["h1"] != "hostd isn't running" || got["h2"] != "Nomad can't reach it" {
@@ -74,4 +76,18 @@ func TestHostsThatAreOnlineButTakeNoWork(t *testing.T) {
 	w.do(&ledger.RetireHost{Host: "h1"}, &ledger.RetireHost{Host: "h2"})
 	w.enroll("h3", "lab", 0)
 	wantAlerts(t, must(w.o.OperatorAlerts(ctx)), "CRITICAL no_host_takes_work: No host takes new work: 1 has no prices.")
+}
+
+func TestAHostThatFailsStartsIsNamedWithTheCause(t *testing.T) {
+	w := newWorld(t)
+	w.o.src.Stall = func() nomadstate.Stall { return nomadstate.Stall{Broken: map[string]string{"h1": "no\nbridge"}} }
+	wantAlerts(t, must(w.o.OperatorAlerts(t.Context())), "WARNING host_cant_start: h1 fails to start tasks: no bridge.")
+}
+
+func TestACustomerLearnsWhyItsJobWasStopped(t *testing.T) {
+	w := newWorld(t)
+	w.o.src.CardKillers = func(namespace string) []nomadstate.CardKiller {
+		return []nomadstate.CardKiller{{Job: nomad.JobID{Namespace: namespace, ID: "llm"}, Why: "GPUs crashed"}}
+	}
+	wantAlerts(t, must(w.o.CustomerAlerts(t.Context(), "acme")), "WARNING job_crashes_gpus: llm was stopped: GPUs crashed.")
 }

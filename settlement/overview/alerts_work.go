@@ -60,6 +60,7 @@ func fleetAlert(a *alerts, all *fleet, faulty []string) {
 func (o *Overview) stallAlerts(a *alerts) {
 	const code = "starts_stalled"
 	stall := o.stall()
+	brokenHostAlerts(a, stall.Broken)
 	if len(stall.Ignoring) > 0 {
 		severity := warning
 		if stall.Total {

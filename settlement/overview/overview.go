@@ -79,6 +79,8 @@ type Sources struct {
 
 	TenantAlerts func() []*joulev1.Alert // jobs that hold room without paying; may be nil
 
+	CardKillers func(namespace string) []nomadstate.CardKiller // the stopped ones; may be nil
+
 	Stall        func() nomadstate.Stall // may be nil
 	NomadProbe   func() error            // may be nil
 	VolumesProbe func() error            // may be nil

@@ -137,6 +137,8 @@ type Config struct {
 	SetUpNamespace func(ctx context.Context, namespace string) error      // in Nomad, for a new customer; may be nil
 	TenantAlerts   func() []*joulev1.Alert                                // may be nil
 
+	CardKillers func(namespace string) []nomadstate.CardKiller // the stopped ones; may be nil
+
 	Stall      func() nomadstate.Stall // may be nil
 	NomadProbe func() error            // why Nomad hasn't lately taken and scheduled a job; may be nil
 

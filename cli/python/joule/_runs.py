@@ -55,7 +55,7 @@ class Run:
 
     @property
     def cause(self) -> str:
-        """Why it has ended, such as exited or out_of_memory."""
+        """Why it has ended, such as exited, out_of_memory or gpu_failed."""
         return str(self.record["cause"])
 
     @property

@@ -32,6 +32,9 @@ type groupState struct {
 	avoided  []string // hosts
 	mounts   volume.Mounts
 	isRun    bool // of `joule run`
+	isBatch  bool
+	images   string   // see nomadstate.ImagesOf
+	spoilers []string // see spoilersOf
 }
 
 // spares returns how many hosts the group's shortlist has beyond those that it needs.
@@ -48,6 +51,8 @@ type proposal struct {
 	preferred, spare []*Quote
 	kept             []string // the hosts of the allocations that stay
 	avoided          []string
+	shunned          []string      // the spoilers that it leaves out
+	later            []string      // the hosts that fit once they have room; only beside avoided hosts or spoilers
 	market           []*nomad.Node // all hosts
 	located          bool          // the job names a gateway or a country
 	capped           bool          // its price cap may rule out hosts that have room
@@ -93,6 +98,12 @@ func (m *Market) proposeAmongAll(g *groupState, nodes []*nomad.Node, minSpares i
 	}
 
 	var err error
+	if len(g.avoided)+len(g.spoilers) > 0 {
+		candidates, err = m.shun(g, p, candidates)
+		if err != nil {
+			return nil, err
+		}
+	}
 	p.ranking, err = m.rankForPlacement(g, candidates)
 	if err != nil {
 		return nil, err
@@ -119,11 +130,11 @@ func (p *proposal) listed() (hosts []string, all bool) {
 	const smallMarket = 1 + newSpares
 	hosts = slices.Concat(p.kept, hostsOf(p.preferred), hostsOf(p.spare))
 	if len(p.market) <= smallMarket || !slices.ContainsFunc(p.ranking.Quotes, func(q *Quote) bool { return !slices.Contains(hosts, q.Node.Host) }) {
-		ruledOut := slices.Concat(p.ranking.AboveCap, p.avoided)
+		ruledOut := slices.Concat(p.ranking.AboveCap, p.avoided, p.shunned)
 		if len(ruledOut) == 0 && !p.located {
 			return nil, true
 		}
-		hosts = append(hosts, hostsOf(p.ranking.Quotes)...)
+		hosts = slices.Concat(hosts, hostsOf(p.ranking.Quotes), p.later)
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts), false

@@ -145,6 +145,7 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 		if err != nil {
 			return err
 		}
+		g.spoilers = spoilersOf(g, m.state)
 		change := &api.DesiredUpdates{}
 		if updates[*group.Name] != nil {
 			change = updates[*group.Name]
@@ -209,6 +210,7 @@ func stateOf(job *api.Job, group *api.TaskGroup, allocs []*api.AllocationListStu
 		return nil, fmt.Errorf("group %q: %w", *group.Name, err)
 	}
 	g := &groupState{job: nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}, group: group, need: need, isRun: job.Meta[nomad.RunMeta] != ""}
+	g.isBatch, g.images = job.Type != nil && *job.Type == api.JobTypeBatch, nomadstate.ImagesOf(job)
 	g.mounts, _ = volume.ParseMounts(job.Meta[volume.Meta]) // the host refuses what can't be read
 	for _, a := range allocs {
 		ended := slices.Contains([]string{api.AllocClientStatusComplete, api.AllocClientStatusFailed, api.AllocClientStatusLost}, a.ClientStatus)

@@ -124,7 +124,7 @@ func (p *priceList) cheapest(need *nomad.Need, nodes []*nomad.Node, floors []flo
 
 // preselect is propose for a new group in a large market. It returns nil if all hosts must be ranked.
 func (m *Market) preselect(g *groupState, nodes []*nomad.Node) (*proposal, error) {
-	if len(nodes) < largeMarket || len(g.live) > 0 || len(cachedOf(g)) > 0 || g.need.WantsGPUs() {
+	if len(nodes) < largeMarket || len(g.live) > 0 || len(cachedOf(g)) > 0 || g.need.WantsGPUs() || len(g.spoilers) > 0 {
 		return nil, nil
 	}
 	list, err := m.currentPrices(nodes)

@@ -118,6 +118,7 @@ func (r *Ranker) rankForPlacement(g *groupState, nodes []*nomad.Node) (*Ranking,
 type rankOptions struct {
 	keepDetails  bool
 	assumedSpeed float64 // of unmeasured hosts; 0: it follows from the ranked ones
+	ignoreLeases bool    // the nodes are emptied, so their open leases take no memory or stake
 }
 
 func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, options rankOptions) (*Ranking, error) {
@@ -136,7 +137,7 @@ func (r *Ranker) rank(need *nomad.Need, nodes []*nomad.Node, namespace string, o
 		err := r.Ledger.ReadHere(func(l *ledger.Ledger) {
 			for i := range fitting {
 				q := &fitting[i]
-				whyNot := r.quote(l, need, q)
+				whyNot := r.quote(l, need, q, options.ignoreLeases)
 				if whyNot == "" {
 					q.weighGPUs(speeds)
 					r.weighWishes(q, need, namespace, now)
@@ -215,7 +216,7 @@ func compareQuotes(a, b *Quote) int {
 }
 
 // quote fills in what the ledger knows, or returns why the host would get no lease.
-func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot string) {
+func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote, ignoreLeases bool) (whyNot string) {
 	q.Host, _ = l.Host(q.Node.Host)
 	q.hostID = q.Host.ID
 	q.Record, _ = l.HostRecord(q.Host.ID)
@@ -231,11 +232,11 @@ func (r *Ranker) quote(l *ledger.Ledger, need *nomad.Need, q *Quote) (whyNot str
 		return whyQuarantined
 	case l.Suspended(q.Host.Supplier):
 		return whySuspended
-	case !q.Host.HasOffer || q.Host.Retired || !l.StakeCovers(&q.Host, lease):
+	case !q.Host.HasOffer || q.Host.Retired || !ignoreLeases && !l.StakeCovers(&q.Host, lease):
 		return whyNoLease
 	case !r.Online(q.Host.ID):
 		return whyOffline
-	case q.Host.OpenMemoryMiB+uint64(lease.MemoryMiB) > uint64(maxMemoryMiB):
+	case !ignoreLeases && q.Host.OpenMemoryMiB+uint64(lease.MemoryMiB) > uint64(maxMemoryMiB):
 		return whyUnproved
 	}
 	q.Location = l.Location(q.Host.ID)

@@ -3,12 +3,14 @@ package market
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"slices"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -41,7 +43,7 @@ func (m *Market) renew(ctx context.Context, key nomad.JobID, change renewal) err
 		if err != nil || !isSteered(group) {
 			continue // a job with bad terms gets no lease, and its tasks' events say why
 		}
-		g.avoided = nomad.AvoidedHosts(group)
+		g.avoided, g.spoilers = nomad.AvoidedHosts(group), spoilersOf(g, m.state)
 		renewed, err := change(job, g, nodes)
 		if err != nil {
 			return err
@@ -105,7 +107,7 @@ func (j *storedJob) hasFinished(a *api.AllocationListStub) bool {
 	return true
 }
 
-// register writes the groups' constraints and affinities into the job's own JSON, and submits that.
+// register writes the metadata and the groups' constraints and affinities into the job's own JSON, and submits that.
 // Nomad refuses it if the job has changed since it was read.
 func (m *Market) register(ctx context.Context, job *storedJob) error {
 	var fields map[string]json.RawMessage
@@ -121,6 +123,7 @@ func (m *Market) register(ctx context.Context, job *storedJob) error {
 		groups[i]["Affinities"], _ = json.Marshal(group.Affinities)
 	}
 	fields["TaskGroups"], _ = json.Marshal(groups)
+	fields["Meta"], _ = json.Marshal(job.Meta)
 	request := map[string]any{"Job": fields, "EnforceIndex": true, "JobModifyIndex": *job.JobModifyIndex}
 	_, err := m.nomad.Raw().Write("/v1/jobs", request, &api.JobRegisterResponse{}, write(ctx, *job.Namespace))
 	return err
@@ -161,7 +164,10 @@ func (m *Market) unblock(g *groupState, nodes []*nomad.Node) (bool, error) {
 	return true, nil
 }
 
-// retry moves a group away from the host on which an allocation couldn't start.
+// refusedMeta changes with each refused card, since Nomad only runs a new version of a batch job again.
+const refusedMeta = "joule_refused_card"
+
+// retry moves a group away from the host on which an allocation couldn't start, or from the card that it was refused.
 func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc string) (bool, error) {
 	i := slices.IndexFunc(job.allocs, func(a *api.AllocationListStub) bool { return a.ID == alloc })
 	if i < 0 {
@@ -171,9 +177,15 @@ func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc
 	if failed.TaskGroup != *g.group.Name || failed.JobVersion != *job.Version {
 		return false, nil
 	}
-	isBatch := *job.Type == api.JobTypeBatch
-	if isBatch && slices.ContainsFunc(job.allocs, func(a *api.AllocationListStub) bool { return a.CreateIndex > failed.CreateIndex }) {
+	if g.isBatch && slices.ContainsFunc(job.allocs, func(a *api.AllocationListStub) bool { return a.CreateIndex > failed.CreateIndex }) {
 		return false, nil // Nomad has rescheduled it
+	}
+	fault := runjudge.Blame(failed, job.allocs)
+	if fault == startcode.Card { // the host takes the card out of Nomad, and Nomad replaces a service's task by itself
+		if g.isBatch {
+			job.SetMeta(refusedMeta, fmt.Sprint(failed.CreateIndex))
+		}
+		return g.isBatch, nil
 	}
 	at := slices.IndexFunc(nodes, func(n *nomad.Node) bool { return n.ID == failed.NodeID })
 	if at < 0 || slices.Contains(g.avoided, nodes[at].Host) {
@@ -185,10 +197,17 @@ func (m *Market) retry(job *storedJob, g *groupState, nodes []*nomad.Node, alloc
 		return false, err
 	}
 	if !slices.Contains(p.ranking.AboveCap, nodes[at].Host) { // else the ranking leaves it out for as long as it is too expensive
+		if !runjudge.TriesElsewhere(failed, job.allocs, g.avoided) {
+			return false, nil
+		}
 		g.avoided = append(g.avoided, nodes[at].Host)
 		p, err = m.proposeAmongAll(g, nodes, 0)
-		if err != nil || len(g.avoided) >= nomad.StartTries || len(p.ranking.Quotes) == 0 {
+		if err != nil {
 			return false, err
+		}
+		waits := g.waitsAfter(fault) && len(p.later) > 0
+		if len(p.ranking.Quotes) == 0 && !waits {
+			return false, nil
 		}
 	}
 	before := nomad.ShortlistOf(g.group)

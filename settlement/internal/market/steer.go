@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -41,6 +42,8 @@ type Steering struct {
 type backoff struct {
 	wait time.Duration
 	next time.Time
+
+	spoiled uint64 // the create index of the customer's newest spoiled start at the last look
 }
 
 // Run renews shortlists until ctx ends.
@@ -70,6 +73,10 @@ func (s *Steering) Run(ctx context.Context) {
 }
 
 func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err error) {
+	spoiled := map[string]uint64{} // by namespace
+	for _, a := range s.Market.state.Spoiled(api.AllNamespacesNamespace) {
+		spoiled[a.Namespace] = max(spoiled[a.Namespace], a.CreateIndex)
+	}
 	still := map[string]*backoff{}
 	for _, eval := range evals {
 		b := s.blocked[eval.ID]
@@ -77,17 +84,27 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 			b = &backoff{}
 		}
 		still[eval.ID] = b
-		if time.Now().Before(b.next) {
+		if time.Now().Before(b.next) && b.spoiled >= spoiled[eval.Namespace] {
 			continue
 		}
+		b.spoiled = spoiled[eval.Namespace]
 		b.wait = min(max(2*b.wait, roundEvery), waitMax)
 		b.next = time.Now().Add(b.wait)
 		err = errors.Join(err, s.Market.renew(ctx, nomad.JobID{Namespace: eval.Namespace, ID: eval.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
 			if eval.CreateIndex < *job.JobModifyIndex { // Nomad has yet to look at the newest version
 				return false, nil
 			}
+			isNewer := func(a *api.AllocationListStub) bool { return a.CreateIndex > eval.CreateIndex }
+			if g.isBatch && slices.ContainsFunc(job.allocs, isNewer) { // it was placed meanwhile, and may have ended
+				return false, nil
+			}
+			changed, err := s.Market.reconsider(g, nodes)
+			if changed || err != nil {
+				return changed, err
+			}
 			return s.Market.unblock(g, nodes)
 		}))
+		err = errors.Join(err, s.retry(ctx)) // a run's failed start can't wait for a long queue
 	}
 	s.blocked = still
 	return err
@@ -98,7 +115,7 @@ func (s *Steering) retry(ctx context.Context) (err error) {
 	for _, failed := range s.Market.state.FailedStarts() {
 		listed[failed.ID] = true
 		age := time.Since(failed.StartFailure.At)
-		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || failed.StartFailure.Code == startcode.CannotPay {
+		if s.retried[failed.ID] || age < retryAfter || age > retryWithin || failed.StartFailure.Code.Fault() == startcode.Customer {
 			continue
 		}
 		failure := s.Market.renew(ctx, failed.Job(), func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {

@@ -23,6 +23,7 @@ type Allocation struct {
 	Started      bool          // one of its tasks has run
 	StartFailure *StartFailure // nil unless nomad.StartFailure gives a cause
 	Outcome      Outcome
+	CardCrash    time.Time // when a card last crashed under one of its tasks; zero: never
 }
 
 // Outcome says how an allocation ended whose tasks ran and that nobody stopped.
@@ -30,7 +31,7 @@ type Outcome uint8
 
 // The outcomes.
 const (
-	Unfinished Outcome = iota // or it was stopped, or never ran
+	Unfinished Outcome = iota // or it was stopped, lost its card, or never ran
 	Succeeded
 	Failed
 )
@@ -48,6 +49,8 @@ type StartFailure struct {
 	Why  string
 	Code startcode.Code
 	At   time.Time
+
+	Images string // see ImagesOf; "": unknown
 }
 
 // Job returns the name of the allocation's job.
@@ -110,7 +113,22 @@ func allocationOf(j *allocationJSON) *Allocation {
 	if why, at := nomad.StartFailure(stub); why != "" {
 		a.StartFailure = &StartFailure{Why: why, Code: nomad.StartFailureCode(stub), At: at}
 	}
+	// A host can't plead a card for a task that has none.
+	if j.AllocatedResources.hasCard() {
+		a.readCardFailures(stub)
+	} else if a.StartFailure != nil && a.StartFailure.Code.Fault() == startcode.Card {
+		a.StartFailure.Code = startcode.Other
+	}
 	return a
+}
+
+func (r *Resources) hasCard() bool {
+	for _, task := range r.Tasks {
+		if len(task.Devices) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Job is a job that hasn't been stopped. It may have finished.
@@ -137,6 +155,7 @@ type Spec struct {
 	KeepsData bool          // its tasks have data that no backup has
 	Services  []nomad.Group // without their Numbers
 	Program   string        // see nomad.ProgramOf
+	Images    string        // see ImagesOf
 	HasInput  bool          // see nomad.HasInputMeta
 	IsRun     bool          // see nomad.RunMeta
 	IsQueued  bool          // see runjudge.QueuedMeta
@@ -151,7 +170,7 @@ func jobOf(j *api.Job) *Job {
 		Status:  *j.Status,
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
 		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
-			IsRun: j.Meta[nomad.RunMeta] != "", IsQueued: j.Meta[runjudge.QueuedMeta] != "",
+			IsRun: j.Meta[nomad.RunMeta] != "", IsQueued: j.Meta[runjudge.QueuedMeta] != "", Images: ImagesOf(j),
 			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Located: nomad.StartsLocatedRuns(j), Index: *j.JobModifyIndex},
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/nomad/api"
+
 	"github.com/joulecloud/joule/internal/startcode"
 )
 
@@ -46,6 +48,8 @@ type Stall struct {
 	Failure  string   // why the latest starts have failed, if they all have and are of several customers
 	Refusal  string   // why hosts take no work, if none does while jobs wait
 	Total    bool     // no task has started since
+
+	Broken map[string]string // why hosts have just failed a start by their own fault, by host
 }
 
 const (
@@ -65,6 +69,7 @@ func (m *Mirror) Stall() Stall {
 		return !a.Received && !a.Stopping() && time.Since(a.CreateTime) > receiveWithin
 	})
 	waiting := len(m.Blocked()) > 0
+	s.Broken = m.brokenHosts()
 
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -76,12 +81,24 @@ func (m *Mirror) Stall() Stall {
 	return s
 }
 
+func (m *Mirror) brokenHosts() map[string]string {
+	broken := map[string]string{}
+	spoiled := m.Spoiled(api.AllNamespacesNamespace)
+	slices.SortFunc(spoiled, func(a, b *Allocation) int { return a.ModifyTime.Compare(b.ModifyTime) })
+	for _, a := range spoiled {
+		if host, _ := m.HostOf(a.NodeID); host != "" && a.StartFailure.Code.Fault() == startcode.Host {
+			broken[host] = a.StartFailure.Why
+		}
+	}
+	return broken
+}
+
 func (s *store) commonFailure() string {
 	var latest *StartFailure
 	customers, failures := map[string]bool{}, 0
 	for _, a := range s.failedStarts {
 		f := a.StartFailure
-		if f.Code != startcode.Other || a.CreateTime.Before(s.lastStarted) || time.Since(f.At) > failuresWithin {
+		if f.Code == startcode.Unsuited || !f.Code.Fault().MayBeHosts() || a.CreateTime.Before(s.lastStarted) || time.Since(f.At) > failuresWithin {
 			continue
 		}
 		customers[a.Namespace] = true

@@ -38,6 +38,7 @@ type store struct {
 	ofNode       index[string, *Allocation]
 	ofJob        index[nomad.JobID, *Allocation]
 	holdingRoom  index[string, *Allocation] // by namespace
+	cardCrashes  index[string, *Allocation] // the same
 	failedStarts map[string]*Allocation
 	failedRuns   map[string]*Allocation
 	byID         map[string]*Allocation
@@ -128,6 +129,7 @@ func (s *store) replaceAllocations(list []*allocationJSON) {
 	s.ofNode = index[string, *Allocation]{}
 	s.ofJob = index[nomad.JobID, *Allocation]{}
 	s.holdingRoom = index[string, *Allocation]{}
+	s.cardCrashes = index[string, *Allocation]{}
 	s.failedStarts = map[string]*Allocation{}
 	s.failedRuns = map[string]*Allocation{}
 	s.byID = map[string]*Allocation{}
@@ -160,7 +162,11 @@ func (s *store) indexAllocation(a *Allocation) {
 	if a.Started && a.CreateTime.After(s.lastStarted) {
 		s.lastStarted = a.CreateTime
 	}
+	if !a.CardCrash.IsZero() { // it stays when the event leaves the ten that Nomad keeps
+		s.cardCrashes.put(a.Namespace, a.ID, a)
+	}
 	if a.StartFailure != nil {
+		a.StartFailure.Images = s.imagesAtFailure(a)
 		s.failedStarts[a.ID] = a
 	} else {
 		delete(s.failedStarts, a.ID)

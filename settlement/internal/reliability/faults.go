@@ -43,6 +43,7 @@ type Node interface {
 type Judge struct {
 	Node   Node
 	Starts func() []FailedStart // see Starts.Proved
+	Doubts func() []FailedStart // see Starts.Doubts
 	Hosts  Hosts
 	Log    *slog.Logger
 	// AddressChangedAt returns when a host last connected from a new address. If it is nil, no silence is excused.
@@ -54,6 +55,8 @@ type Judge struct {
 	counted     map[string]FailedStart // the last day's, by allocation
 	lastOutage  map[ledger.HostID]time.Time
 	tested      map[ledger.HostID]bool // its test task was started in this trial
+	checks      map[string]check       // by host
+	handled     map[string]bool        // the doubts, by allocation
 
 	mu     sync.Mutex
 	silent []ledger.HostID
@@ -87,13 +90,14 @@ func (j *Judge) Run(ctx context.Context) {
 func (j *Judge) reset() {
 	j.silentAt, j.excusedAt = map[ledger.HostID]time.Time{}, map[ledger.HostID]time.Time{}
 	j.counted, j.lastOutage, j.tested = map[string]FailedStart{}, map[ledger.HostID]time.Time{}, map[ledger.HostID]bool{}
+	j.checks, j.handled = map[string]check{}, nil
 	_ = j.Node.ReadHere(func(l *ledger.Ledger) { j.nextOffence = l.OffenceCount() + 1 }) // earlier ones were the last leader's
 }
 
 func (j *Judge) round(ctx context.Context, now time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return errors.Join(j.recordOutages(ctx, now), j.recordStarts(ctx, now), j.runTrials(ctx, now))
+	return errors.Join(j.recordOutages(ctx, now), j.recordStarts(ctx, now), j.checkHosts(ctx, now), j.runTrials(ctx, now))
 }
 
 // recordOutages records what the ledger and the failover have attributed to suppliers.

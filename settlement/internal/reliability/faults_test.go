@@ -18,6 +18,8 @@ type world struct {
 	j      *Judge
 	now    time.Time
 	starts []FailedStart
+	doubts []FailedStart
+	tests  int    // how many test tasks were started
 	works  bool   // other tasks start on the host
 	test   string // the state of its test task
 	event  string // and its last event
@@ -33,7 +35,11 @@ func (w *world) Submit(_ context.Context, env ledger.Envelope) (ledger.Result, e
 }
 
 func (w *world) StartedSince(context.Context, string, time.Time) (bool, error) { return w.works, nil }
-func (w *world) StartTestTask(context.Context, string, string) error           { return nil }
+
+func (w *world) StartTestTask(context.Context, string, string) error {
+	w.tests++
+	return nil
+}
 
 func (w *world) TestTaskState(context.Context, string, string) (state, event string, err error) {
 	return w.test, w.event, nil
@@ -42,6 +48,7 @@ func (w *world) TestTaskState(context.Context, string, string) (state, event str
 func newWorld(t *testing.T) *world {
 	w := &world{T: t, l: ledger.New(), now: time.Unix(1e9, 0)}
 	w.j = &Judge{Node: w, Hosts: w, Starts: func() []FailedStart { return w.starts }, Log: slog.New(slog.DiscardHandler)}
+	w.j.Doubts = func() []FailedStart { return w.doubts }
 	for i, cmd := range []ledger.Command{&ledger.CreateSupplier{Name: "s"},
 		&ledger.CreateCustomer{Name: nomad.TestCustomer, Namespace: "test", PayIn: ledger.USD},
 		&ledger.EnrollHost{Name: "h", Supplier: "s", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}}} {

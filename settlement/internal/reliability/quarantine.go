@@ -4,10 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"strings"
 	"time"
 
-	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -119,7 +117,7 @@ func (j *Judge) try(ctx context.Context, s *suspect, namespace string, now time.
 		return ledger.OnTrial, err
 	}
 	state, event, err := j.Hosts.TestTaskState(ctx, namespace, s.name)
-	noTest := startcode.Of(event) == startcode.CannotPay || state == "failed" && strings.Contains(event, nomad.TestImage)
+	noTest := isNoTest(state, event)
 	onTrialFor := now.Sub(time.UnixMilli(int64(s.record.QuarantinedAt)))
 	switch {
 	case err != nil:

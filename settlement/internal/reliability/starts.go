@@ -32,6 +32,7 @@ type FailedStart struct {
 	Why                          string
 	At                           time.Time
 	Ran                          bool // the task did start, and its program failed; Why is ""
+	IsTest                       bool // its job has the name of the host's test task; only in Doubts
 }
 
 // Starts judges the allocations that couldn't start, and the runs that failed. Every server runs it. It is safe for concurrent use.
@@ -89,7 +90,7 @@ func (s *Starts) look(ctx context.Context) error {
 	s.forgetOld()
 	for _, a := range s.State.FailedStarts() {
 		_, done := s.judged[a.ID]
-		if done || time.Since(a.StartFailure.At) > proofWithin || a.StartFailure.Code == startcode.CannotPay {
+		if done || time.Since(a.StartFailure.At) > proofWithin || a.StartFailure.Code.Fault() == startcode.Customer {
 			continue
 		}
 		if err := s.judge(ctx, a); err != nil {
@@ -181,7 +182,9 @@ func (s *Starts) isSameTask(ctx context.Context, failed *nomadstate.Allocation, 
 	if !hasFailed || !hasStarted { // the job was purged meanwhile
 		return false, nil
 	}
-	if startedVersion == failedVersion && failed.StartFailure.Code != startcode.AboveCap { // a retry avoids a host that only pretends to be too expensive
+	fault := failed.StartFailure.Code.Fault()
+	isNobodys := fault == startcode.Price || fault == startcode.Card // but a retry avoids a host that only pretends
+	if startedVersion == failedVersion && !isNobodys {
 		return true, nil
 	}
 	started, _, err := s.Nomad.Allocations().Info(successor, opts)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/joulecloud/joule/internal/durations"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // Enforce is a duty of the leader. It holds jobs to the rules whether they came through Joule or with a
@@ -172,6 +173,14 @@ func (e *enforcer) stopAllocation(ctx context.Context, job *idleJob, id string) 
 		return fmt.Errorf("stop allocation %s: %w", id, err)
 	}
 	return nil
+}
+
+// StopJob stops a job for another duty of the leader, if the servers may change customers' jobs.
+func (t *Tenants) StopJob(ctx context.Context, job nomad.JobID, why string) error {
+	if errors.Is(t.Managed(ctx), ErrNotManaged) {
+		return nil // Alerts says so
+	}
+	return (&enforcer{Tenants: t}).stopJob(ctx, jobKey{job.Namespace, job.ID}, why)
 }
 
 // stopJob stops a job. It leaves the reason as a scaling event, which `nomad job scaling-events -verbose` shows.

@@ -19,6 +19,7 @@ const (
 	RunCauseNoMoney     = "no_money"
 	RunCauseBudget      = "budget"
 	RunCauseHostLost    = "host_lost"
+	RunCauseGPUFailed   = "gpu_failed"
 	RunCauseMoved       = "moved"
 	RunCauseStopped     = "stopped"
 )
