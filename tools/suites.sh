@@ -60,10 +60,10 @@ its_stories TestNomadCommands TestNoFunds TestFundsRunOut TestBadConfigBlock Tes
 	TestExecConformsInAnImage TestCPUIsBilled TestImage TestLaunchedProgramSeesNoInterfaces TestTasksLeakNothing TestRestartPolicy TestAllocRestart \
 	TestVolumes TestArtifactsTemplatesAndEnvironment TestLogsAreOutOfReach TestKillSignalAndTimeout TestCoresPriceAndNoLogs TestTaskCommands TestDiskLimit
 
-suite hosts 210 driver/{gpu,hostd,internal,owner,session,spool} settlement/internal/{examiner,hostfront} settlement/leader/{enforce,evict}
+suite hosts 225 driver/{gpu,hostd,internal,owner,session,spool} settlement/internal/{examiner,hostfront,runwait} settlement/leader/{enforce,evict}
 its_stories TestSilentHostIsReplaced TestPurgedHostReturns TestGPUsAreMeasured TestGPUOnARealAgent TestHostCannotInventWork TestNodeAttributes \
 	TestBadJobsFailBeforeTheirTasksStart TestArtifactsCannotReachTheHost TestHostMovesToTheLink TestOwnerPauses \
-	TestU9_HungHostIsPaidToItsLastCheckpoint TestDisconnectedClient
+	TestU9_HungHostIsPaidToItsLastCheckpoint TestDisconnectedClient TestR7_ARunOutlastsAnOutage
 
 suite cards 130 driver/{gpu,internal/gpuwatch,meter} driver/hostd/gpu*.go driver/plugin/deviceplugin.go internal/runjudge
 its_stories TestDemoCards TestH8_ARunResumesOnAnotherCard

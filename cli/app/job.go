@@ -71,7 +71,7 @@ func (s *Spec) jobSpec() *jobspec.Spec {
 	spec := &jobspec.Spec{
 		Name: s.Name, Namespace: s.Namespace, GroupName: s.Name, TaskName: "app", Batch: s.isBatch(),
 		Image: s.Image, Entrypoint: s.Entrypoint, Command: s.Command, Env: map[string]string{}, PullLimit: s.StartLimit, LogKeep: fmt.Sprint(s.LogKeepMiB, "m"),
-		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: GPUPattern(s.GPU), GPUMemoryMiB: s.GPUMemoryMiB,
+		CPU: s.CPU, MemoryMiB: s.MemoryMiB, GPUs: s.GPUs, GPUPattern: s.gpuPattern(), TakesSlices: s.takesSlices, GPUMemoryMiB: s.GPUMemoryMiB,
 		MaxPrice: s.MaxPrice, Budget: s.Budget, MaxHourly: s.MaxHourly, MaxStandbyHourly: s.MaxStandbyHourly, StrictCap: s.StrictCap,
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, NotSuppliers: s.NotSuppliers, Location: s.Location, Reach: s.Reach,
 		Mounts: s.Mounts, Models: s.Models, ImageBytes: s.ImageBytes, ModelBytes: s.ModelBytes, Requires: s.Requires, RequireKey: s.RequireKey,
@@ -130,6 +130,14 @@ func (s *Spec) addMeta(job *api.Job) {
 
 // count brings a number of tasks within the bounds. A new version needs one to be tried on.
 func (s *Spec) count(n int) int { return min(max(n, s.Min, 1), s.Max) }
+
+func (s *Spec) gpuPattern() string {
+	pattern := GPUPattern(s.GPU)
+	if pattern != "" && s.takesSlices {
+		return cuda.OlderModelPattern(s.GPU)
+	}
+	return pattern
+}
 
 // GPUPattern returns the regular expression that matches the whole cards of a model. It returns "" for any model.
 func GPUPattern(model string) string {

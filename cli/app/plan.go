@@ -37,6 +37,7 @@ func (c *Client) Plan(ctx context.Context, old *App, s *Spec) (_ *Plan, err erro
 		return nil, failure(refusal.ExitInvalid, "--env, --command: must be at most %d KiB together (got %d)", versionBytesMax>>10, n>>10)
 	}
 	p := &Plan{old: old}
+	s.takesSlices = false
 	if p.job, err = c.jobOf(ctx, s); err != nil {
 		return nil, err
 	}

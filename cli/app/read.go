@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -147,6 +148,7 @@ func (s *Spec) readResources(r *api.Resources) {
 	s.CPU, s.MemoryMiB = *r.CPU, *r.MemoryMB
 	for _, d := range r.Devices {
 		s.GPU, s.GPUs = AnyGPU, int(*d.Count)
+		s.takesSlices = !slices.ContainsFunc(d.Constraints, func(c *api.Constraint) bool { return cuda.RefusesSlices(c.RTarget) })
 		for _, c := range d.Constraints {
 			if c.LTarget == nomad.CardCompute || c.RTarget == cuda.NoSlicePattern {
 				continue

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/cuda"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -36,7 +37,9 @@ func TestAnAppKeepsItsRequirements(t *testing.T) {
 		group := job.TaskGroups[0]
 		var got []string
 		for _, c := range append(group.Constraints[1:], group.Tasks[0].Resources.Devices[0].Constraints...) {
-			got = append(got, c.RTarget)
+			if c.RTarget != cuda.NoSlicePattern {
+				got = append(got, c.RTarget)
+			}
 		}
 		if group.EphemeralDisk != nil {
 			got = append(got, fmt.Sprint(*group.EphemeralDisk.SizeMB, " MiB disk"))

@@ -47,6 +47,9 @@ type Spec struct {
 
 	GPUMemoryMiB int `json:"gpu_memory_mib,omitempty"` // the least of each GPU
 
+	// takesSlices is set in an app of release 0.7, whose job also accepts slices and laptops' chips. Its next version doesn't.
+	takesSlices bool
+
 	Requires        nomad.Requirements `json:"requires,omitzero"`
 	StartLimitGiven bool               `json:"-"` // by this command, so the image's size doesn't change it
 

@@ -101,7 +101,7 @@ var table = map[string]rule{
 	"settlement/internal/front": {ours: []string{"settlement/nomad", "settlement/access", "settlement/internal/admission", "settlement/internal/tenants", "settlement/ledger", "settlement/textfile"},
 		theirs: []string{"github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api", "github.com/zclconf/go-cty"}},
 	"settlement/internal/mux": {theirs: []string{"github.com/hashicorp/yamux"}},
-	"settlement/internal/hostfront": {ours: []string{"internal/challenge", "keepalive", "settlement/internal/admission", "settlement/internal/mux", "settlement/ledger", "settlement/money", "settlement/nomad"},
+	"settlement/internal/hostfront": {ours: []string{"settlement/internal/runwait", "internal/challenge", "keepalive", "settlement/internal/admission", "settlement/internal/mux", "settlement/ledger", "settlement/money", "settlement/nomad"},
 		theirs: []string{"github.com/hashicorp/go-msgpack/v2", "github.com/hashicorp/nomad/api", "github.com/hashicorp/yamux", "golang.org/x/time/rate"}},
 	"settlement/internal/signup": {ours: []string{"settlement/access", "settlement/courier", "settlement/ledger", "settlement/secrets"}, theirs: []string{"connectrpc.com/connect"}},
 	"settlement/services":        {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/witness"}},
@@ -118,7 +118,7 @@ var table = map[string]rule{
 	"settlement/courier":          {ours: []string{"settlement/internal/publicnet", "settlement/ledger"}},
 	"settlement/payee":            {theirs: []string{"golang.org/x/crypto/sha3"}},
 	"settlement/leader/silence":   {},
-	"settlement/leader/evict":     {ours: []string{"settlement/ledger", "settlement/node", "settlement/nomad", "settlement/leader/silence"}},
+	"settlement/leader/evict":     {ours: []string{"settlement/internal/runwait", "settlement/ledger", "settlement/node", "settlement/nomad", "settlement/leader/silence"}},
 	"settlement/leader/enforce":   {ours: []string{"settlement/ledger", "settlement/nomad", "settlement/leader/silence"}},
 	"settlement/leader/rate":      {pure: true},
 	"settlement/leader/rate/feed": {ours: []string{"keepalive", "settlement/leader/rate"}},
@@ -144,7 +144,7 @@ var table = map[string]rule{
 		theirs: []string{"connectrpc.com/connect"}},
 	"settlement/daemon": {
 		ours: []string{"settlement/internal/volumes", "settlement/internal/runs", "internal/appcontrol", "settlement/internal/market", "settlement/internal/examiner", "settlement/internal/reliability", "settlement/internal/notary", "settlement/internal/admission", "settlement/internal/front", "settlement/internal/hostfront", "settlement/internal/nomadadmin", "settlement/internal/nomadstate", "settlement/internal/signup", "settlement/internal/tenants", "internal/pending", "settlement/frames", "settlement/secrets", "settlement/tasklog", apis[0], "raftstore", "settlement/access", "settlement/leader", "settlement/leader/capacity", "settlement/cluster", "settlement/leader/enforce", "settlement/leader/evict", "settlement/leader/failover", "settlement/journal", "settlement/metrics", "settlement/leader/silence", "settlement/tlsca", "settlement/ledger", "settlement/money", "settlement/node", "settlement/nomad",
-			"settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
+			"settlement/internal/revive", "settlement/internal/runwait", "settlement/dashboard", "settlement/provision", "settlement/courier", "settlement/leader/notify", "settlement/leader/payout", "settlement/leader/rate", "settlement/leader/rate/feed", "settlement/reload", "settlement/report", "settlement/leader/rollout", "settlement/server", "settlement/services", "settlement/textfile", "settlement/backup", "settlement/backup/schedule", "settlement/vitals", "settlement/witness"},
 		theirs: []string{"github.com/hashicorp/hcl/v2"}},
 
 	"settlement/cashier": {ours: append([]string{"settlement/client", "settlement/money", "settlement/order", "settlement/textfile"}, apis...),
@@ -188,6 +188,8 @@ var table = map[string]rule{
 	"cli/internal/webapps":           {ours: []string{"cli/app", "internal/appcontrol", "settlement/refusal"}, theirs: []string{"connectrpc.com/connect", "github.com/hashicorp/nomad/api"}},
 	"internal/dbstatus":              {},
 	"settlement/internal/publicnet":  {},
+	"settlement/internal/revive":     {ours: []string{"settlement/internal/nomadstate", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
+	"settlement/internal/runwait":    {ours: []string{"settlement/internal/nomadstate", "settlement/leader/silence", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/runbuckets": {ours: []string{"internal/bucket", "settlement/internal/publicnet"}},
 
 	"internal/bucket":             {ours: apis[:1]},

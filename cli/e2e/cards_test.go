@@ -242,15 +242,8 @@ func loseHoldersCard(c *customer, app string, hosts []*cardHost, round int) (ans
 		time.Sleep(5 * time.Millisecond)
 	}
 	answerMs = time.Since(lost).Milliseconds()
-	var lease *joulev1.Lease
-	eventually(c.T, time.Minute, "the lease's end", func() error {
-		r, err := c.f.cluster.API.GetLease(c.Context(), &joulev1.GetLeaseRequest{Id: holder.LeaseID})
-		if lease = r.GetLease(); lease.GetState() != "closed" {
-			return errors.Join(err, errors.New("it is open"))
-		}
-		return nil
-	})
-	cardMs := int64(lease.GetBilled().GetGpuMs() + lease.GetBilledStandby().GetGpuMs())
+	lease := c.f.closed(c.T, allocOf(holder))
+	cardMs := int64(lease.GetBilled().GetGpuMs() + lease.GetStandby().GetGpuMs())
 	return answerMs, cardMs - lost.Sub(holder.StartedAt).Milliseconds()
 }
 

@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -147,4 +148,39 @@ func TestPurgedHostReturns(t *testing.T) {
 	t.Logf("it takes work %s after its line came back", time.Since(back).Round(time.Second))
 	f.closed(t, first)
 	t.Logf("its old task has ended after %s", time.Since(back).Round(time.Second))
+}
+
+// A host with a run and a service is unreachable for longer than it takes to replace the service. No other host
+// suits the run, which goes on in its first attempt.
+func TestR7_ARunOutlastsAnOutage(t *testing.T) {
+	besideOthers(t)
+	f := ownCluster(t, devcluster.Config{Hosts: devcluster.TwoHosts()})
+	h := f.cluster.Hosts[0]
+	runJob, run := f.submit(t, task{host: h.Name, command: "/bin/sleep", args: []string{"600"}})
+	job, first := f.submit(t, task{kind: "service", direct: true, command: "/bin/sleep", args: []string{"600"}, mutate: func(j *api.Job) {
+		j.Constraints = nil
+		j.Affinities = []*api.Affinity{api.NewAffinity("${attr.driver.joule.host}", "=", h.Name, 100)}
+	}})
+	lease := f.running(t, run)
+	if got := f.running(t, first).Host; got != h.Name {
+		t.Fatalf("the service runs on %s, want %s", got, h.Name)
+	}
+
+	hostd := hostdPid(t, h)
+	resume := sync.OnceFunc(func() { kill(t, hostd, syscall.SIGCONT) })
+	defer resume()
+	kill(t, hostd, syscall.SIGSTOP)
+	silent := time.Now()
+	f.running(t, f.replacement(t, job, first))
+	t.Logf("the service runs elsewhere %s after its host fell silent", time.Since(silent).Round(time.Millisecond))
+	resume()
+
+	f.takesWork(t, h)
+	f.closed(t, first)
+	if newest := f.newestOfRun(t, runJob); newest.ID != run || newest.DesiredStatus != api.AllocDesiredStatusRun {
+		t.Fatalf("the run's newest allocation is %s, which is to %s; want %s to run", newest.ID, newest.DesiredStatus, run)
+	}
+	if now := f.running(t, run); now.Id != lease.Id || now.State != lease.State {
+		t.Errorf("the run has lease L%d, which is %s; want L%d", now.Id, now.State, lease.Id)
+	}
 }

@@ -320,6 +320,10 @@ func (c *Config) startCodeOf(cause error) startcode.Code {
 			return startcode.BadJob
 		}
 	}
+	var platform interface{ OtherPlatform() bool }
+	if errors.As(cause, &platform) && platform.OtherPlatform() {
+		return startcode.Unsuited
+	}
 	// The runtime has only words, and begins those about the command with "exec".
 	if failed, ok := errors.AsType[*shim.StartError](cause); ok && strings.HasPrefix(failed.Message, "exec") {
 		return startcode.BadJob

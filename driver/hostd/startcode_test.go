@@ -17,6 +17,10 @@ type registryAnswer int
 func (registryAnswer) Error() string         { return "no" }
 func (a registryAnswer) RegistryStatus() int { return int(a) }
 
+type otherPlatform struct{ error }
+
+func (otherPlatform) OtherPlatform() bool { return true }
+
 func TestWhoseFaultAFailedStartIs(t *testing.T) {
 	for name, c := range map[string]struct {
 		cause    error
@@ -28,6 +32,7 @@ func TestWhoseFaultAFailedStartIs(t *testing.T) {
 		"the supplier's login":    {registryAnswer(401), "/etc/auth.json", ""},
 		"a blocked address":       {registryAnswer(403), "", ""},
 		"an unreachable registry": {errors.New("connection refused"), "", ""},
+		"another architecture":    {otherPlatform{errors.New("it is for arm64")}, "", startcode.Unsuited},
 		"no such command":         {&shim.StartError{Message: `exec: "x": executable file not found in $PATH`}, "", startcode.BadJob},
 		"a runtime that fails":    {&shim.StartError{Message: "exit status 1"}, "", ""},
 		"a full disk":             {&fs.PathError{Op: "write", Path: "/data/tasks/x", Err: unix.ENOSPC}, "", startcode.HostFailed},

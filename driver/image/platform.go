@@ -30,6 +30,9 @@ func (e *platformError) Error() string {
 	return fmt.Sprintf("it is for %s, this host is %s", strings.Join(e.have, ", "), e.want)
 }
 
+// OtherPlatform lets hostd tell that the image may run on another kind of host.
+func (e *platformError) OtherPlatform() bool { return len(e.have) > 0 }
+
 // findManifest returns this host's image among an index's entries, looking into the indexes among
 // them too. read fetches an entry's bytes.
 func findManifest(entries []v1.Descriptor, want v1.Platform, read func(v1.Descriptor) ([]byte, error)) (v1.Descriptor, []byte, error) {

@@ -133,7 +133,7 @@ func newManifest(id string, raw []byte, layers []layerSource, platform v1.Platfo
 	case len(cfg.RootFS.DiffIDs) != len(layers):
 		return nil, fmt.Errorf("its manifest has %d layers, its configuration %d", len(layers), len(cfg.RootFS.DiffIDs))
 	case cfg.OS != platform.OS || cfg.Architecture != platform.Architecture:
-		return nil, fmt.Errorf("it is for %s/%s, this host is %s/%s", cfg.OS, cfg.Architecture, platform.OS, platform.Architecture)
+		return nil, &platformError{have: []string{cfg.OS + "/" + cfg.Architecture}, want: v1.Platform{OS: platform.OS, Architecture: platform.Architecture}}
 	}
 	for i, d := range cfg.RootFS.DiffIDs {
 		if err := checkHash(d); err != nil {

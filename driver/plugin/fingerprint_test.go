@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"strconv"
 	"syscall"
 	"testing"
@@ -46,6 +47,7 @@ var crowdAttrs = map[string]string{
 
 	"driver.joule.host_root":                "false",
 	"driver.joule.apps":                     "1",
+	"driver.joule.arch":                     runtime.GOARCH,
 	"driver.joule.batch_init":               "1",
 	"driver.joule.host_network":             "false",
 	"driver.joule.isolation":                "weak",

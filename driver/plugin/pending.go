@@ -26,9 +26,7 @@ func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) err
 	began := time.Now()
 	for pause := pendingPauseMin; st.Pending; pause = min(2*pause, pendingPauseMax) {
 		if st.State == hostapi.StateExited {
-			r := exitResult(st)
-			ended := fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg))
-			return startcode.Wrap(errors.Join(ended, r.Err), startcode.EndedUnready)
+			return endedUnready(cfg, exitResult(st))
 		}
 		if time.Since(began) > pendingNoticeAfter {
 			d.notice(cfg.Id, hostapi.EventNotReady.Text("; "+logsHint(cfg)))
@@ -47,6 +45,15 @@ func (d *Driver) awaitReady(cfg *nomadpb.TaskConfig, st *hostapi.TaskStatus) err
 		}
 	}
 	return nil
+}
+
+// endedUnready is the failed start of a task that has ended before it was ready. That is the job's fault, unless its card has died.
+func endedUnready(cfg *nomadpb.TaskConfig, r *nomadplugin.ExitResult) error {
+	if r.Err != nil && startcode.Of(r.Err.Error()).Fault() == startcode.Card {
+		return r.Err
+	}
+	ended := fmt.Errorf("the task ended with exit code %d before it was ready; %s", r.ExitCode, logsHint(cfg))
+	return startcode.Wrap(errors.Join(ended, r.Err), startcode.EndedUnready)
 }
 
 // logsHint says how to read the logs of a task for which "nomad alloc logs" has none yet.

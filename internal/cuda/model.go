@@ -18,7 +18,15 @@ const (
 // A100. A slice of such a card, or a laptop's weaker chip of the same name, matches only if the model includes "MIG" or "Laptop".
 func ModelPattern(model string) string { return modelStart + regexp.QuoteMeta(model) + wholeCard }
 
-// ModelOf is the inverse of ModelPattern, also for the pattern of release 0.7, which ends after the model.
+// OlderModelPattern returns the pattern of release 0.7, which any words may follow.
+func OlderModelPattern(model string) string { return modelStart + regexp.QuoteMeta(model) + `\b` }
+
+// RefusesSlices reports whether a pattern is NoSlicePattern, or a result of ModelPattern.
+func RefusesSlices(pattern string) bool {
+	return pattern == NoSlicePattern || strings.HasSuffix(pattern, wholeCard)
+}
+
+// ModelOf is the inverse of ModelPattern and of OlderModelPattern.
 func ModelOf(pattern string) string {
 	model, isCurrent := strings.CutSuffix(pattern, wholeCard)
 	if !isCurrent {

@@ -19,7 +19,7 @@ const (
 	Interrupted  Code = "interrupted"     // the task ran until its host restarted, or its shim died
 	NoClient     Code = "no_client"       // an attached `joule run` was away, so the task ended without starting its command
 	Finished     Code = "finished"        // the task was stopped after its command had ended, and has delivered its files all the same
-	Unsuited     Code = "unsuited"        // the host's driver is too old for the image's CUDA
+	Unsuited     Code = "unsuited"        // the image needs a newer driver, or another architecture
 	GPUWithheld  Code = "gpu_withheld"    // the card that Nomad has assigned is no longer for sale, so the task didn't start
 	GPULost      Code = "gpu_lost"        // the task ran until one of its cards vanished
 	GPUCrashed   Code = "gpu_crashed"     // the task ran until one of its cards had a fatal error, which a program can provoke

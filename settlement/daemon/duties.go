@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/internal/notary"
 	"github.com/joulecloud/joule/settlement/internal/reliability"
+	"github.com/joulecloud/joule/settlement/internal/revive"
 	"github.com/joulecloud/joule/settlement/internal/runs"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/internal/volumes"
@@ -70,6 +71,10 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	if err != nil {
 		return nil, err
 	}
+	waiter, err := p.runWaiter(cfg.Failover)
+	if err != nil {
+		return nil, err
+	}
 	loop := leader.New(p.node.LeaderTerm)
 	p.failover, err = failover.New(failover.Default(), failover.Deps{
 		Node: p.node, Witness: p.witness, LeaderSince: loop.Since, HostsReturning: p.server.HostsReturning, VotersStableFor: p.agent.VotersStableFor, Notify: p.server.SendPlace,
@@ -83,7 +88,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	}
 	scaler := p.capacity()
 	watch := silence.NewWatch(fines.Rules.MassPPM)
-	evictor := evict.New(evictions, evict.Deps{Ledger: p.node, Witnesses: p.agent, Watch: watch, Nomad: p.nomad, LeaderSince: loop.Since,
+	evictor := evict.New(evictions, evict.Deps{Ledger: p.node, Witnesses: p.agent, Watch: watch, Nomad: waiter, LeaderSince: loop.Since,
 		Heard: p.server.Heard, TermLeft: func(host uint32) time.Duration { return p.witness.TermLeft(ledger.HostID(host)) }}, p.log)
 	enforcer := enforce.New(fines, enforce.Deps{Node: p.node, Witnesses: p.agent, Nomad: p.nomad, LeaderSince: loop.Since,
 		Heard: p.server.Silent, InMassFailure: watch.InMassFailure}, p.log)
@@ -96,12 +101,14 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 		p.server.CloseEndedLeases, p.tenants.Enforce}
 	orphans := &enforce.Orphans{Node: p.node, Mirror: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}
 	duties = append(duties, p.notary.SealWhenDue, orphans.Run, p.runs.Run)
+	reviver := &revive.Reviver{View: p.nomad.state, Nomad: p.nomad.API(), IsCustomer: p.isCustomer, Log: p.log}
+	duties = append(duties, reviver.Run)
 	duties = append(duties, p.marketDuties()...)
 	if p.volumes != nil {
 		duties = append(duties, p.volumes.Run)
 	}
 	if evictions.Purge {
-		absences := &reliability.Absences{Ledger: p.node, View: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}
+		absences := &reliability.Absences{Ledger: p.node, View: p.nomad.state, Nomad: waiter, Heard: p.server.Heard, Log: p.log}
 		duties = append(duties, absences.Run)
 	}
 	if cfg.Rate != nil {
@@ -128,6 +135,11 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 func (p *parts) services() []*services.Service {
 	list, _, _ := p.directory.Services()
 	return list
+}
+
+func (p *parts) isCustomer(namespace string) (found bool) {
+	_ = p.node.ReadHere(func(l *ledger.Ledger) { _, found = l.CustomerOfNamespace(namespace) }) // fails only while the server ends
+	return found
 }
 
 func (p *parts) capacity() *capacity.Controller {

@@ -33,3 +33,17 @@ func TestFailoverBlock(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitForRuns(t *testing.T) {
+	for text, want := range map[string]time.Duration{"": 10 * time.Minute, "0s": 0, "1h": time.Hour} {
+		if got, err := (&FailoverConfig{WaitForRuns: text}).runWaitLimit(); err != nil || got != want {
+			t.Errorf("%q: got %v, %v, want %v", text, got, err, want)
+		}
+	}
+	for _, bad := range []string{"soon", "-5s", "5"} {
+		_, err := load(t, "data_dir = \"/x\"\nfailover {\n wait_for_runs = \""+bad+"\"\n}")
+		if err == nil || !strings.Contains(err.Error(), "failover: wait_for_runs: ") {
+			t.Errorf("%q: got %v", bad, err)
+		}
+	}
+}

@@ -26,6 +26,10 @@ func TestManualHasEveryKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		runWait, err := cfg.Failover.runWaitLimit()
+		if err != nil {
+			t.Fatal(err)
+		}
 		limits, err := cfg.Limits.limits()
 		if err != nil {
 			t.Fatal(err)
@@ -42,7 +46,7 @@ func TestManualHasEveryKey(t *testing.T) {
 		tenants.Quotas = nil
 		cfg.Fines, cfg.Failover, cfg.Limits, cfg.Rate = nil, nil, nil, nil
 		return []any{cfg.Name, cfg.Listen, cfg.RaftAddr, cfg.Nomad, cfg.LogLevel, cfg.LogFormat, cfg.MetricsPublic, cfg.Dashboard, cfg.TrustClock, cfg.BootstrapExpect,
-			fines, failover, limits, rate, tenants}
+			fines, failover, runWait, limits, rate, tenants}
 	}
 	sources := "  source \"a\" {\n    url = \"https://a.example\"\n    path = \"x\"\n  }\n  source \"b\" {\n    url = \"https://b.example\"\n    path = \"x\"\n  }\n"
 	got := manual.Defaults(t, "docs/reference/server-config.md", "server.hcl", "rate", sources)

@@ -108,6 +108,8 @@ rate {
 failover {
   lost_after = "10s"   # for which a majority of the servers has not heard it; default: 10s, and 5s for a host of class datacenter
   purge      = true    # its Nomad node is purged, and its allocations start elsewhere at once; false: when Nomad's own timers say so
+
+  wait_for_runs = "10m"   # the longest that its runs wait for its return before that; "0s": they don't
 }
 
 # What the leader does about offences that the servers can prove by themselves:

@@ -40,7 +40,7 @@ type Node struct {
 	GPUs      int    // that the driver has found; Total counts those of Nomad's device plugin
 	GPUModel  string
 	GPUFault  string // its dead and doubtful cards, in its own words
-	Throttles bool // no task gets more CPU than it reserves
+	Throttles bool   // no task gets more CPU than it reserves
 
 	RuncVersion  string      // by its own word; "": it has no runc, or doesn't say
 	DownloadMbit int         // a second, by its own word; 0: unknown

@@ -56,6 +56,10 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		}
 		if s.Status == "dead" {
 			jobs[s.ID] = &Job{Dead: true}
+			if hasHadFailures(s) && details < detailsMax {
+				details++
+				jobs[s.ID].Failure = c.whyDown(s.ID, opts)
+			}
 			continue
 		}
 		name := cmp.Or(s.ParentID, s.ID)
@@ -76,6 +80,9 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		case tried > 0 && running == 0 && j.Failure == "":
 			details++
 			j.Failure = startcode.Text(c.lastFailure(s.ID, opts))
+			if j.Failure == "" && s.Type == api.JobTypeService && j.Total() == (Allocs{}) {
+				j.Failure = c.whyDown(s.ID, opts)
+			}
 		case tried > 0 && running > 0:
 			details++
 			if why := c.lastFailure(s.ID, opts); AboveCap(why) {
@@ -84,6 +91,24 @@ func (c *Client) Jobs(ctx context.Context, namespace string) (map[string]*Job, e
 		}
 	}
 	return jobs, nil
+}
+
+func hasHadFailures(job *api.JobListStub) bool {
+	for _, n := range job.JobSummary.Summary {
+		if n.Failed > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// whyDown says why a service has no task. It returns "" for one that has scaled to zero, which Nomad's lists don't tell apart.
+func (c *Client) whyDown(id string, opts *api.QueryOptions) string {
+	job, _, err := c.api.Jobs().Info(id, opts)
+	if err != nil || !slices.ContainsFunc(job.TaskGroups, func(g *api.TaskGroup) bool { return valueOr(g.Count, 0) > 0 }) {
+		return ""
+	}
+	return cmp.Or(startcode.Text(c.lastFailure(id, opts)), "its task has ended")
 }
 
 // lastFailure returns Nomad's words for the latest failure in a job's newest allocation, or "".

@@ -41,6 +41,9 @@ func (t *Task) readPool(config map[string]any, alloc *api.Allocation) error {
 				return err
 			}
 		}
+		if err := t.checkGPUStandbys(config, g, alloc.Name); err != nil {
+			return err
+		}
 		for _, other := range g.Tasks {
 			if other.Name != t.Name && other.Config["pool"] != nil {
 				return fmt.Errorf("pool: one task of a group can have one, %q has one, too", other.Name)
@@ -62,6 +65,20 @@ func checkRunningStandbys(g *api.TaskGroup, count, active int) error {
 		return fmt.Errorf(`pool.standby: each slot may have %d "running" standbys: count must be at most %d, got %d`, runningStandbysMax, most, count)
 	}
 	return nil
+}
+
+// checkGPUStandbys bounds the cards that a pool of a fixed size holds at the standby price, which may be 0 (rule S8).
+// A job that Nomad has already keeps its allocations below the bound. allocName is "" for a submitted job.
+func (t *Task) checkGPUStandbys(config map[string]any, g *api.TaskGroup, allocName string) error {
+	most := 2*int(t.Slots) + 1
+	if len(t.Devices) == 0 || t.Count <= most || allocName != "" && allocIndex(allocName) < most {
+		return nil
+	}
+	serves, err := serviceOf(g, &api.Task{Config: config})
+	if err != nil || serves != nil && serves.Scaling != nil { // package capacity gives such a pool enough slots
+		return err
+	}
+	return fmt.Errorf("pool.active: a pool with GPUs may have one standby more than it has slots: count must be at most %d, got %d", most, t.Count)
 }
 
 // onEveryNode says whether a job is of type system or sysbatch. Such a job must never be scaled:

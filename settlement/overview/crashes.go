@@ -13,6 +13,9 @@ const (
 	crashWindow  = 10 * time.Minute
 )
 
+// lostItsCard reports whether a card has died under a lease's task. The journal only says that the task has ended.
+func lostItsCard(le *ledger.Lease) bool { return le.Quality&ledger.QualityGPULost != 0 }
+
 // countCrashes counts each job's recent failovers whose cause was its own.
 func (o *Overview) countCrashes(ctx context.Context, w *workload) error {
 	jobOf := map[ledger.Incident]*job{}
@@ -23,7 +26,7 @@ func (o *Overview) countCrashes(ctx context.Context, w *workload) error {
 			}
 			le, _ := l.Lease(in.Lease)
 			from, _ := l.Lease(in.From) // a task that the servers stopped, as for money, hasn't failed
-			if w.jobs[le.Job] != nil && from.StopAsked == ledger.CloseNone && from.Reason != ledger.CloseFunds {
+			if w.jobs[le.Job] != nil && from.StopAsked == ledger.CloseNone && from.Reason != ledger.CloseFunds && !lostItsCard(&from) {
 				jobOf[in] = w.jobs[le.Job]
 			}
 		}

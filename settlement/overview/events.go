@@ -90,11 +90,15 @@ func describeMove(l *ledger.Ledger, in ledger.Incident, why ledger.MoveReason) s
 	case in.From == in.Lease:
 		return fmt.Sprintf("resumed on %s after a gap of %s, which isn't charged.", to, gap)
 	}
-	moved := join(": ", "moved from "+hostOf(l, in.From)+" to "+to, causes[why])
+	cause, bearer := causes[why], bearers[why.Side()]
+	if from, _ := l.Lease(in.From); why.Side() == ledger.SideWorkload && lostItsCard(&from) {
+		cause, bearer = "its GPU failed", ""
+	}
+	moved := join(": ", "moved from "+hostOf(l, in.From)+" to "+to, cause)
 	if why.Side() == ledger.SideNone && between(in.Until, in.At) < 100*time.Millisecond {
 		return moved + "."
 	}
-	return join(" ", fmt.Sprintf("%s. The gap of %s isn't charged.", moved, gap), bearers[why.Side()])
+	return join(" ", fmt.Sprintf("%s. The gap of %s isn't charged.", moved, gap), bearer)
 }
 
 // moveReasons remembers why slots moved, since that takes a read of the journal and never changes.

@@ -181,7 +181,7 @@ func (w *workload) addNomad(ctx context.Context, jobs future[map[string]*nomad.J
 		return
 	}
 	for name, j := range live {
-		if !j.Dead || slices.ContainsFunc(servicesByJob[name], scalesToZero) {
+		if !j.Dead || j.Failure != "" || slices.ContainsFunc(servicesByJob[name], scalesToZero) {
 			w.job(name).nomad = j
 		}
 	}

@@ -186,3 +186,33 @@ func TestTasksThatKeepFailingAreReportedThoughStandbysTakeOver(t *testing.T) {
 	w.now = w.now.Add(8 * time.Minute)
 	wantAlerts(t, must(w.o.CustomerAlerts(ctx, "acme")))
 }
+
+func TestH8_ADeadCardIsNotTheJobsFailure(t *testing.T) {
+	w := newWorld(t)
+	holder := w.open(ledger.OpenLease{Host: "h1", Job: "llm", Slots: 1})
+	for epoch := range uint32(crashesOften) {
+		standby := w.open(ledger.OpenLease{Host: "h2", Job: "llm", Slots: 1})
+		w.now = w.now.Add(time.Minute)
+		w.do(&ledger.SuspendSlot{Slot: 1, Epoch: epoch + 1}, &ledger.ActivateSlot{Slot: 1, After: epoch + 1, Lease: standby, Until: w.ms() - 10, Why: ledger.MoveTaskEnded})
+		lease, _ := w.l.Lease(holder)
+		last := ledger.Record{Lease: holder, Seq: 1, Epoch: epoch + 1, Prev: lease.LastHash, Hash: ledger.Hash{1}, Final: true, Quality: ledger.QualityGPULost}
+		w.l.Apply(w.ms(), &ledger.Envelope{Command: &ledger.UsageBatch{Host: lease.Host, Records: []ledger.Record{last}}})
+		holder = standby
+	}
+	wantAlerts(t, must(w.o.CustomerAlerts(t.Context(), "acme")))
+	for _, in := range w.l.Incidents(1, "") {
+		if got := describeMove(w.l, in, ledger.MoveTaskEnded); !strings.Contains(got, "its GPU failed") || strings.Contains(got, "in the job") {
+			t.Errorf("got %q", got)
+		}
+	}
+}
+
+func TestD4_ADeadAppIsShownAsFailing(t *testing.T) {
+	w := newWorld(t)
+	w.jobs = map[string]*nomad.Job{"asleep": {Dead: true}, "woken": {Dead: true, Failure: "exit code 1"}, "worker": {Dead: true, Failure: "exit code 1"}}
+	for _, name := range []string{"asleep", "woken"} {
+		w.services = append(w.services, &services.Service{Customer: "acme", Service: nomad.Service{Job: name, Scaling: &nomad.Scaling{}}})
+	}
+	wantLines(t, must(w.o.Jobs(t.Context(), "acme")).Jobs, func(j *joulev1.Job) string { return j.Name + " " + show(j.Condition) },
+		"asleep IDLE sleeps: the next request starts it", "woken CRITICAL fails: exit code 1", "worker CRITICAL fails: exit code 1")
+}

@@ -23,7 +23,7 @@ import (
 func servingFlags() []cli.Flag {
 	return []cli.Flag{
 		frame.TextFlag("concurrency", "`NUMBER` of requests that one task takes at once; more requests add tasks, up to --max (default 32)"),
-		frame.TextFlag("idle", "`TIME` of low load after which tasks stop (default 1m)"),
+		frame.TextFlag("idle", "`TIME` of low load after which tasks stand by; with --min 0, the last one keeps its GPU for ten times as long (default 1m)"),
 		frame.TextFlag("wait", "`TIME` that a request may wait for a task (default 10s, or --start-limit while one starts)"),
 		frame.TextFlag("drain", "`TIME` that a replaced task has to finish its requests, up to 10m (default 5m)"),
 		frame.SwitchFlag("require-key", "refuse requests without an API key from joule key create; --require-key=false opens the app again"),

@@ -35,6 +35,7 @@ type Spec struct {
 	CPU, MemoryMiB int
 	GPUs           int
 	GPUPattern     string // a regular expression for the model
+	TakesSlices    bool   // without a pattern, a MIG slice of any size will do
 	GPUMemoryMiB   int    // the least of each GPU, as it is sold
 
 	MaxPrice         map[string]string // USD, by dimension
@@ -117,7 +118,7 @@ func (s *Spec) resources() *api.Resources {
 	}
 	gpu := &api.RequestedDevice{Name: "nvidia/gpu", Count: new(uint64(s.GPUs))}
 	pattern := s.GPUPattern
-	if pattern == "" && (s.GPUMemoryMiB == 0 || s.GPUs > 1) { // a slice must be chosen by its size, and NCCL can't join several
+	if pattern == "" && !s.TakesSlices && (s.GPUMemoryMiB == 0 || s.GPUs > 1) { // a slice must be chosen by its size, and NCCL can't join several
 		pattern = cuda.NoSlicePattern
 	}
 	if pattern != "" {

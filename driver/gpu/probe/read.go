@@ -17,10 +17,14 @@ func (l *Library) handle(uuid string) (nvml.Device, nvml.Return) {
 	}
 	dev, ret := l.nvml.DeviceGetHandleByUUID(uuid)
 	// A lost GPU often gives an unknown error. The library also fails if it comes upon another lost GPU on its way.
-	if unusable(ret) || ret == nvml.ERROR_UNKNOWN || ret == nvml.ERROR_NOT_FOUND {
-		return l.search(uuid)
+	if !unusable(ret) && ret != nvml.ERROR_UNKNOWN && ret != nvml.ERROR_NOT_FOUND {
+		return dev, ret
 	}
-	return dev, ret
+	dev, searched := l.search(uuid)
+	if searched == nvml.ERROR_GPU_IS_LOST && ret == nvml.ERROR_NOT_FOUND { // it may never have been there
+		return nil, ret
+	}
+	return dev, searched
 }
 
 // search looks for a device among the GPUs that answer. If the driver works and the device isn't among them, it is lost.
@@ -54,7 +58,7 @@ func (l *Library) read(q gpu.Query) gpu.Reading {
 	r := gpu.Reading{UUID: q.UUID}
 	dev, ret := l.handle(q.UUID)
 	switch {
-	case unusable(ret):
+	case unusable(ret), ret == nvml.ERROR_NOT_FOUND:
 		r.Lost = true
 		return r
 	case ret != nvml.SUCCESS:

@@ -176,6 +176,7 @@ func TestWhatFailsBeforeOrAfterTheDriverIsRefused(t *testing.T) {
 	service := func(keys string) string {
 		return withConfig(`"pool":[{"active":1}],"service":[{"port":80`+keys+`}]`, "")
 	}
+	const gpu = `,"Resources":{"Devices":[{"Name":"nvidia/gpu"}]}`
 	scaling := func(policy string) string { return `"Scaling":{"Min":0,"Max":4,"Policy":{` + policy + `}},` }
 	for given, want := range map[string]string{
 		withConfig(`"pids_limit":1.5`, ""):                                       "pids_limit: has a number that isn't whole",
@@ -198,6 +199,12 @@ func TestWhatFailsBeforeOrAfterTheDriverIsRefused(t *testing.T) {
 		scaling(`"target":8,"idle":"90s"`) + service(""):                         "",
 		scaling(`"cooldown":"1m"`) + withConfig(`"init":true`, ""):               "",
 		`"Count":4,` + withConfig(`"pool":{"active":1,"standby":"running"}`, ""): "count must be at most 3",
+
+		`"Count":20,` + withConfig(`"pool":{"active":1}`, gpu):                                               "a pool with GPUs may have one standby more than it has slots: count must be at most 3",
+		`"Count":20,` + withConfig(`"pool":{"active":10}`, gpu):                                              "",
+		`"Count":20,` + withConfig(`"pool":{"active":1}`, ""):                                                "",
+		`"Count":4,` + withConfig(`"pool":{"active":1},"devices":["GPU-a"]`, ""):                             "count must be at most 3",
+		`"Count":4,` + scaling(`"idle":"1m"`) + withConfig(`"pool":{"active":1},"service":{"port":80}`, gpu): "",
 
 		withConfig(`"load":"app.tar"`, ""):                                      `no host has this file (got "local/app.tar")`,
 		withConfig(`"load":"/local/app.tar"`, ""):                               "download it as an artifact",

@@ -168,7 +168,11 @@ func (l *Link) getAlloc(request object) (object, error) {
 	if !replaces {
 		return object{}, err
 	}
-	reply["Alloc"] = object{"ID": alloc["ID"], "ClientStatus": alloc["ClientStatus"], "DesiredStatus": alloc["DesiredStatus"]}
+	status, err := l.statusForSuccessor(alloc)
+	if err != nil {
+		return nil, err
+	}
+	reply["Alloc"] = object{"ID": alloc["ID"], "ClientStatus": status, "DesiredStatus": alloc["DesiredStatus"]}
 	return reply, nil
 }
 

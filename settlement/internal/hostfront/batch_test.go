@@ -14,14 +14,18 @@ import (
 
 // Nomad 1.6 may count a drained batch allocation as complete, and Nomad 1.11 places no replacement for it.
 func TestDrainedBatchJobRunsAgain(t *testing.T) {
-	t.Run("packaged Nomad", func(t *testing.T) { testDrainedBatchJobs(t, startCluster(t)) })
+	withEachNomad(t, testDrainedBatchJobs)
+}
+
+func withEachNomad(t *testing.T, test func(*testing.T, *cluster)) {
+	t.Run("packaged Nomad", func(t *testing.T) { test(t, startCluster(t)) })
 	t.Run("current Nomad", func(t *testing.T) {
 		dir := testkit.Must(filepath.Abs("../../../build/nomad-current/bin"))
 		if _, err := os.Stat(dir); err != nil {
 			t.Skip("needs a current Nomad: tools/install-test-needs.sh")
 		}
 		t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-		testDrainedBatchJobs(t, startCluster(t))
+		test(t, startCluster(t))
 	})
 }
 

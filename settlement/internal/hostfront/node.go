@@ -203,7 +203,7 @@ func (l *Link) register(request object) (object, error) {
 	l.node, l.registered = id, wanted
 	l.mu.Unlock()
 	l.rewriteServers(reply)
-	return reply, nil
+	return reply, l.hideAside(reply)
 }
 
 // privilegedFields are the fields of a node that a host may not set.
@@ -290,7 +290,7 @@ func (l *Link) heartbeat(request object) (object, error) {
 		return nil, err
 	}
 	l.rewriteServers(reply)
-	return reply, nil
+	return reply, l.hideAside(reply)
 }
 
 func (l *Link) checkNodeID(request object) error {

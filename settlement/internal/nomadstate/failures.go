@@ -1,6 +1,7 @@
 package nomadstate
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -71,10 +72,10 @@ func (a *Allocation) readCardFailures(stub *api.AllocationListStub) {
 			continue
 		}
 		for _, e := range state.Events {
-			if e == nil || e.Type != api.TaskTerminated {
+			if e == nil || e.Type != api.TaskTerminated && e.Type != api.TaskDriverFailure { // the latter if it wasn't ready yet
 				continue
 			}
-			code := startcode.Of(e.Message)
+			code := startcode.Of(cmp.Or(e.Message, e.DisplayMessage))
 			if code.Fault() == startcode.Card {
 				a.Outcome = Unfinished
 			}

@@ -125,3 +125,12 @@ func TestWhichJobsKillCards(t *testing.T) {
 		})
 	}
 }
+
+func TestAJobCanKillCardsBeforeItIsReady(t *testing.T) {
+	s := newStory()
+	s.add(acmes, "a", 1, api.TaskDriverFailure, startcode.GPUCrashed)
+	s.add(acmes, "b", 1, api.TaskDriverFailure, startcode.GPUCrashed)
+	if got := s.CardKillers("acme"); len(got) != 1 {
+		t.Errorf("got %v, want one job", got)
+	}
+}

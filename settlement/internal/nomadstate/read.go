@@ -27,6 +27,13 @@ func (m *Mirror) CUDAOf(node string) cuda.Version {
 	return cuda.Parse(m.store.attribute(node, "driver.joule.gpu.cuda_version"))
 }
 
+// ArchOf returns a node's architecture, or "" for a host of release 0.7.
+func (m *Mirror) ArchOf(node string) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.store.attribute(node, "driver.joule.arch")
+}
+
 // HostsReadCompressedVolumes reports whether some nodes mount volumes, and all of those, in any state, read compressed snapshots.
 func (m *Mirror) HostsReadCompressedVolumes() bool {
 	m.mu.RLock()

@@ -109,7 +109,8 @@ func (a *Absences) suspects(ctx context.Context) ([]string, error) {
 	for i, node := range nodes {
 		silent, ever := a.Heard(uint32(ids[i]))
 		hearsAny = hearsAny || ever && silent < heardWithin
-		if !ever && node.Pause == nil && !node.Aside {
+		isEmptied := node.Aside && len(node.Allocs) == 0 // a node whose runs wait for its host is set aside too
+		if !ever && node.Pause == nil && !isEmptied {
 			suspects = append(suspects, node.Host)
 		}
 	}

@@ -16,13 +16,17 @@ type outage struct {
 	back, otherBack time.Duration // when each host reports
 	clientBack      time.Duration // when Nomad reaches the client of h
 	ignoresTask     bool
+	aside           bool
+	allocs          map[string]nomad.Amount
 	evictedAt       time.Duration
 }
 
 const never = 100 * time.Hour
 
 func (o *outage) Sync(context.Context) error { return nil }
-func (o *outage) Hosts() []*nomad.Node       { return []*nomad.Node{{Host: "h"}, {Host: "other"}} }
+func (o *outage) Hosts() []*nomad.Node {
+	return []*nomad.Node{{Host: "h", Aside: o.aside, Allocs: o.allocs}, {Host: "other"}}
+}
 
 func (o *outage) Unresponsive(longerThan time.Duration) []string {
 	if o.ignoresTask && time.Since(o.began) > longerThan {
@@ -54,6 +58,8 @@ func TestT3_WhoIsLostAfterAnOutageOfTheServers(t *testing.T) {
 		want time.Duration
 	}{
 		"it died meanwhile":          {outage{back: never, clientBack: never}, 2*time.Minute + quarter},
+		"its runs wait for it":       {outage{back: never, clientBack: never, aside: true, allocs: map[string]nomad.Amount{"run": {}}}, 2*time.Minute + quarter},
+		"it is set aside":            {outage{back: never, clientBack: never, aside: true}, never},
 		"it returns late":            {outage{back: 100 * time.Second, clientBack: 110 * time.Second}, never},
 		"only other servers hear it": {outage{back: never}, never},
 		"the network is still down":  {outage{back: time.Hour + time.Minute, clientBack: time.Hour + time.Minute, otherBack: time.Hour}, never},

@@ -127,12 +127,21 @@ func (s *Starts) judge(ctx context.Context, failed *nomadstate.Allocation) error
 	if at.After(s.shunned[key]) {
 		s.shunned[key] = at
 	}
-	driver := s.State.CUDAOf(failed.NodeID) // a host that has published an older driver may refuse an image
-	excused := failed.StartFailure.Code == startcode.Unsuited && driver.Known() && driver.Less(s.State.CUDAOf(successor.NodeID).LeastDriver())
+	excused := failed.StartFailure.Code == startcode.Unsuited && s.mayRefuseImageOf(failed.NodeID, successor.NodeID)
 	if !excused && !failedAlike(failed, siblings) {
 		s.proved = append(s.proved, FailedStart{Alloc: failed.ID, Namespace: failed.Namespace, Node: failed.NodeID, Host: host, Why: failed.StartFailure.Why, At: at})
 	}
 	return nil
+}
+
+// mayRefuseImageOf reports whether a node has published an older driver than another node, or a different architecture.
+func (s *Starts) mayRefuseImageOf(node, other string) bool {
+	driver := s.State.CUDAOf(node)
+	if driver.Known() && driver.Less(s.State.CUDAOf(other).LeastDriver()) {
+		return true
+	}
+	arch, othersArch := s.State.ArchOf(node), s.State.ArchOf(other)
+	return arch != "" && othersArch != "" && arch != othersArch
 }
 
 func (s *Starts) forgetOld() {

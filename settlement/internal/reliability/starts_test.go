@@ -34,8 +34,8 @@ func newStarts(t *testing.T, server *httptest.Server) *Starts {
 }
 
 // startsAfter judges one task's tries. Try n is on the host "hn", and an empty message means that it started.
-// If cuda has a version, it is that of the hosts in turn.
-func startsAfter(t *testing.T, messages []string, cuda ...string) *Starts {
+// kinds has the hosts' CUDA versions in turn, each with an optional architecture: "12.8/arm64".
+func startsAfter(t *testing.T, messages []string, kinds ...string) *Starts {
 	var allocs []*api.AllocationListStub
 	var nodes []*api.NodeListStub
 	for try, message := range messages {
@@ -49,7 +49,9 @@ func startsAfter(t *testing.T, messages []string, cuda ...string) *Starts {
 			CreateIndex: uint64(1 + try), ModifyTime: at.UnixNano(), ClientStatus: status, TaskStates: map[string]*api.TaskState{"t": state}})
 		nodes = append(nodes, &api.NodeListStub{ID: host, Drivers: map[string]*api.DriverInfo{"joule": {Attributes: map[string]string{nomad.HostAttribute: host}}}})
 	}
-	for i, version := range cuda {
+	for i, kind := range kinds {
+		version, arch, _ := strings.Cut(kind, "/")
+		nodes[i].Drivers["joule"].Attributes["driver.joule.arch"] = arch
 		nodes[i].Drivers["joule"].Attributes["driver.joule.gpu.cuda_version"] = version
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -109,6 +111,15 @@ func TestOnlyAnOlderDriverExcusesARefusedImage(t *testing.T) {
 		starts := startsAfter(t, []string{"too old (code: unsuited)", ""}, versions[:]...)
 		if got := len(starts.Proved()); got != faults {
 			t.Errorf("hosts with CUDA %q: got %d faults, want %d", versions, got, faults)
+		}
+	}
+}
+
+func TestAnotherArchitectureExcusesARefusedImage(t *testing.T) {
+	for kinds, faults := range map[[2]string]int{{"/arm64", "/amd64"}: 0, {"/amd64", "/amd64"}: 1, {"", "/amd64"}: 1, {"/arm64", ""}: 1} {
+		starts := startsAfter(t, []string{"it is for linux/amd64 (code: unsuited)", ""}, kinds[:]...)
+		if got := len(starts.Proved()); got != faults {
+			t.Errorf("hosts %q: got %d faults, want %d", kinds, got, faults)
 		}
 	}
 }

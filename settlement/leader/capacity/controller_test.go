@@ -33,6 +33,7 @@ type world struct {
 	busy   map[ledger.LeaseID]uint32
 	policy *nomad.Scaling
 	rests  []ledger.LeaseID
+	gpus   uint32 // of each task that starts from now on
 
 	count   int
 	index   uint64
@@ -107,7 +108,7 @@ func (w *world) run(count int) {
 	}
 	for i := w.count; i < count; i++ {
 		w.do(&ledger.OpenLease{Host: fmt.Sprint("h", i), Namespace: "acme", Job: "j", Group: "g", Task: "t", Alloc: alloc(i), Invocation: fmt.Sprint(w.n),
-			Resources: ledger.Resources{MilliCores: 1000}, Slots: 1})
+			Resources: ledger.Resources{MilliCores: 1000, GPUs: w.gpus}, Slots: 1})
 	}
 	w.count = count
 	w.index++
@@ -126,7 +127,7 @@ func newWorld(t *testing.T, policy nomad.Scaling, count int) *world {
 		&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e15, Ref: "p"}, &ledger.SetRate{NUSDPerJoule: 1e9}, &ledger.CreateSupplier{Name: "lab"}} {
 		w.do(cmd)
 	}
-	for i := range 10 {
+	for i := range 20 {
 		host := fmt.Sprint("h", i)
 		w.do(&ledger.EnrollHost{Name: host, Supplier: "lab", Class: ledger.ClassDatacenter, PublicKey: [32]byte{byte(i + 1)}})
 		w.do(&ledger.SetOffer{Host: host, Prices: ledger.Prices{Base: 1000}})
@@ -324,5 +325,53 @@ func TestPolicyIsGone(t *testing.T) {
 	w.want("a0 a1", 6)
 	if _, _, ok := w.c.Sized(1); ok {
 		t.Error("it is said to follow its users")
+	}
+}
+
+// paidAndHeld returns how many of the pool's tasks have a slot, and how many it has.
+func (w *world) paidAndHeld() [2]int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	holders := 0
+	for id := range w.l.LeaseCount() {
+		if le, _ := w.l.Lease(id + 1); le.Slot != 0 {
+			holders++
+		}
+	}
+	return [2]int{holders, w.count}
+}
+
+// The hosts' offers have no price for standbys, as by default.
+func TestS8_StandbysWithGPUsNeedSlots(t *testing.T) {
+	for name, tc := range map[string]struct {
+		policy nomad.Scaling
+		gpus   uint32
+		asks   float64
+		paused bool // Nomad refuses to change the count of 20
+		want   [2]int
+	}{
+		"--min 20":               {policy: nomad.Scaling{Min: 20, Max: 20, Standby: 1}, gpus: 1, want: [2]int{10, 20}},
+		"--min 20 without GPUs":  {policy: nomad.Scaling{Min: 20, Max: 20, Standby: 1}, want: [2]int{1, 20}},
+		"standby = 19":           {policy: nomad.Scaling{Min: 1, Max: 20, Standby: 19}, gpus: 1, want: [2]int{1, 3}},
+		"a paused deployment":    {policy: nomad.Scaling{Max: 20, Standby: 1}, gpus: 1, paused: true, want: [2]int{10, 20}},
+		"a holder and a standby": {policy: nomad.Scaling{Min: 2, Max: 20, Standby: 1}, gpus: 1, want: [2]int{1, 2}},
+		"under load":             {policy: nomad.Scaling{Max: 20, Standby: 1}, gpus: 1, asks: 35, want: [2]int{5, 6}},
+		"asleep":                 {policy: nomad.Scaling{Max: 20, Standby: 1}, gpus: 1, want: [2]int{0, 0}},
+	} {
+		tc.policy.Target, tc.policy.Idle = 10, 10*time.Second
+		virtualtime.Test(t, func(t *testing.T) {
+			w := newWorld(t, tc.policy, 0)
+			w.gpus, w.asks = tc.gpus, tc.asks
+			w.run(20)
+			if tc.paused {
+				w.refuses = nomad.ErrBusy
+			}
+			for second := range 400 {
+				time.Sleep(time.Second)
+				if got := w.pass(1).paidAndHeld(); second > 300 && got != tc.want {
+					t.Fatalf("%s: after %d s, it pays for %d of %d tasks, want %v", name, second, got[0], got[1], tc.want)
+				}
+			}
+		})
 	}
 }

@@ -50,6 +50,7 @@ type member struct {
 	class    ledger.Class
 	holds    bool
 	ready    bool
+	hasGPUs  bool
 }
 
 func membersOf(l *ledger.Ledger, w *witness.Witness, s *services.Service) []member {
@@ -63,7 +64,8 @@ func membersOf(l *ledger.Ledger, w *witness.Witness, s *services.Service) []memb
 		if h.Leaving || h.Ended {
 			continue
 		}
-		out = append(out, member{lease: id, alloc: le.Alloc, supplier: le.Supplier, class: le.Class, holds: le.Slot != 0, ready: heard && h.Ready})
+		out = append(out, member{lease: id, alloc: le.Alloc, supplier: le.Supplier, class: le.Class, holds: le.Slot != 0, ready: heard && h.Ready,
+			hasGPUs: le.Resources.GPUs > 0})
 	}
 	return out
 }
@@ -78,6 +80,15 @@ func largestSupplierShare(members []member) (most int) {
 		}
 	}
 	return most
+}
+
+func readyWithGPUs(members []member) (n int) {
+	for _, m := range members {
+		if m.ready && m.hasGPUs {
+			n++
+		}
+	}
+	return n
 }
 
 // chooseSurplus picks the members to drain, and returns how many slots the pool needs now.

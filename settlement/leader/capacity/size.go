@@ -33,6 +33,8 @@ type Pool struct {
 	Empty  bool // it has no task
 	Share  int  // the most slots that one supplier's hosts hold
 	Risk   Risk
+
+	gpuTasks int // ready tasks with GPUs; the others pay overtime
 }
 
 // Size is what a pool should have.
@@ -56,6 +58,7 @@ const (
 	bySupplierShare                      // enough to lose the largest supplier
 	whileIdle                            // no users: one standby waits for the next
 	whileAsleep                          // no users for long: no task at all
+	byGPUs                               // no more, since they hold GPUs
 )
 
 // Trend is the recent history of a pool's load. The zero value is an empty history.
@@ -115,7 +118,19 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 	size.mean, size.target, size.risk = t.mean, p.Policy.Target, p.Risk
 	size.Standby, size.reason = standbys(p, size.Active)
 	t.setCount(now, p, &size)
+	size.payForGPUs(p)
 	return size
+}
+
+// payForGPUs gives slots to standbys with GPUs until they outnumber the slots by one at most (rule S8), since they may
+// be free. It goes by the tasks that the pool has, because a paused deployment keeps its count from falling.
+func (s *Size) payForGPUs(p *Pool) {
+	least := min(p.gpuTasks/2, p.Policy.Max)
+	if s.Active >= least {
+		return
+	}
+	s.Active, s.Count = least, max(s.Count, least)
+	s.Standby, s.reason = s.Count-s.Active, byGPUs
 }
 
 // tasksFor returns how many tasks the requests need at perTask requests each.
@@ -174,6 +189,9 @@ func standbys(p *Pool, active int) (n int, why standbyReason) {
 	if p.Policy.Supplier && p.Share > n {
 		n, why = p.Share, bySupplierShare
 	}
+	if p.gpuTasks > 0 && n > active+1 {
+		n, why = active+1, byGPUs
+	}
 	return n, why
 }
 
@@ -187,6 +205,8 @@ func (s *Size) Why() string {
 		warm += fmt.Sprintf("a host fails every %s, and another is ready after %s", durations.Rough(s.risk.Every), durations.Rough(s.risk.Refill))
 	case bySupplierShare:
 		warm += "so many are one supplier's"
+	case byGPUs:
+		warm += "with GPUs, at most one more than are active"
 	case whileIdle:
 		warm += "the next request wakes one"
 	case whileAsleep:

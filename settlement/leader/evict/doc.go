@@ -13,4 +13,6 @@
 // nobody meters it and it can't renew a term. When its Nomad client registers again, the
 // node is made ineligible until the host is heard. A host that is purged repeatedly gets
 // more time each time.
+//
+// Package runwait puts a purge off while the host's runs wait for its return (rule R7).
 package evict

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/internal/runwait"
 	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
@@ -39,6 +40,8 @@ const (
 	// recheckMax is the longest wait between two checks whether a purged node has registered
 	// again.
 	recheckMax = time.Minute
+	// waitRecheck is the time between two questions whether a host's runs still wait for it.
+	waitRecheck = 2 * time.Second
 	// readmitEvery is how often nodes that are set aside are looked at.
 	readmitEvery = 10 * time.Second
 	// refusedPause is how long Nomad is left alone after it has refused.
@@ -310,7 +313,14 @@ func (e *Evictor) evict(ctx context.Context, h host, p *history) error {
 			return nil
 		}
 	}
+	if silent, _ := e.d.Heard(h.id); silent < silence.Quiet {
+		return nil // it has returned while the other servers were asked
+	}
 	nodes, err := e.d.Nomad.Evict(ctx, h.name)
+	if errors.Is(err, runwait.ErrWaiting) {
+		p.next = e.now().Add(waitRecheck)
+		return nil
+	}
 	if err != nil {
 		return err
 	}

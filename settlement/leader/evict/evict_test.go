@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/settlement/internal/runwait"
 	"github.com/joulecloud/joule/settlement/leader/silence"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -40,6 +41,7 @@ type world struct {
 
 type fakeNode struct {
 	gone, aside, reached bool
+	runsWait             bool
 }
 
 func newWorld(t *testing.T, hosts int) *world {
@@ -141,6 +143,9 @@ func (w *world) call(host string, do func(*fakeNode) bool) (nodes int, err error
 
 // Evict implements Nodes.
 func (w *world) Evict(_ context.Context, host string) (int, error) {
+	if w.nomad[host].runsWait {
+		return 0, runwait.ErrWaiting
+	}
 	return w.call(host, func(n *fakeNode) bool {
 		if n.aside {
 			return false
@@ -340,4 +345,35 @@ func TestT3_HostsReturnOneByOne(t *testing.T) {
 		w.run(30 * time.Second)
 	}
 	w.want(30*time.Second, nil, "h4")
+}
+
+// A wait is no error and no eviction: the host isn't drained at once, and earns no longer timeout.
+func TestR7_AHostIsPurgedWhenItsRunsHaveWaited(t *testing.T) {
+	w := newWorld(t, 4)
+	h2 := w.nomad["h2"]
+	h2.runsWait = true
+	w.die(2)
+	w.run(5 * time.Minute)
+	if h2.aside || w.log.Len() > 0 {
+		t.Errorf("got %+v, and the log:\n%s", *h2, &w.log)
+	}
+	delete(w.died, 2)
+	w.run(time.Minute)
+	w.die(2)
+	w.run(10 * time.Second)
+	h2.runsWait = false
+	w.want(waitRecheck, nil, "h2")
+}
+
+func TestR7_AHostThatReturnsDuringTheRoundIsSpared(t *testing.T) {
+	w := newWorld(t, 4)
+	w.die(2)
+	w.others[1] = func(uint32) time.Duration {
+		delete(w.died, 2)
+		return time.Hour
+	}
+	w.run(time.Minute)
+	if len(w.evicted) > 0 {
+		t.Errorf("got %v evicted", w.evicted)
+	}
 }

@@ -1,0 +1,345 @@
+// Package runwait lets the runs of an unreachable host wait for its return (rule R7). Here, every batch allocation is a run.
+//
+// Nomad can't take back the loss of an allocation, and a purge loses all those of a node. So the node stays while its
+// runs wait. It is drained without a deadline, which keeps new work away and leaves runs alone, and its services are
+// stopped so that Nomad replaces them.
+package runwait
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/settlement/internal/nomadstate"
+	"github.com/joulecloud/joule/settlement/leader/silence"
+	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// DefaultLimit is the default of Waiter.Limit.
+const DefaultLimit = 10 * time.Minute
+
+// AsideKey is the key in a drain's metadata by which package nomad knows a node that is set aside.
+const AsideKey = "joule_silent_host"
+
+const (
+	// earnBack is how many seconds a host must be connected to make up for one that its runs have waited.
+	earnBack = 10
+	// reconnectWithin is how long the Nomad client of a host that has returned may take to connect.
+	reconnectWithin = time.Minute
+	// leasesPerRead bounds the work under one hold of the ledger's lock.
+	leasesPerRead = 4096
+)
+
+// ErrWaiting is the result of Evict while a host's runs wait.
+var ErrWaiting = errors.New("the host's runs wait for its return")
+
+// Nodes is the part of nomad.Client that package evict uses.
+type Nodes interface {
+	Evict(ctx context.Context, host string) (nodes int, err error)
+	Reaches(ctx context.Context, host string) (bool, error)
+	SetAside(ctx context.Context, host string) (nodes int, err error)
+	SetAsides(ctx context.Context) ([]nomad.Aside, error)
+	Readmit(ctx context.Context, node string) error
+}
+
+// View is the part of nomadstate.Mirror that a Waiter reads.
+type View interface {
+	Hosts() []*nomad.Node
+	Job(nomad.JobID) *nomadstate.Job
+	AllocationsOfJob(nomad.JobID) []*nomadstate.Allocation
+}
+
+// Ledger is the replicated ledger.
+type Ledger interface {
+	ReadHere(fn func(*ledger.Ledger)) error
+	Submit(ctx context.Context, env ledger.Envelope) (ledger.Result, error)
+}
+
+// Waiter is Nodes with an Evict that waits for runs. It is safe for concurrent use.
+// A new leader continues a wait, since every server knows how long a host has been unreachable.
+type Waiter struct {
+	Nodes
+	Limit  time.Duration // of the time that runs wait for one host
+	API    *api.Client
+	View   View
+	Ledger Ledger
+	Silent func(host uint32) time.Duration
+	// Fitting returns the nodes that have room for a group.
+	Fitting func(need *nomad.Need, namespace string) ([]*nomad.Node, error)
+	Log     *slog.Logger
+
+	mu    sync.Mutex
+	waits map[string]*wait // by host
+}
+
+// wait is what a host's outages have cost its runs.
+type wait struct {
+	mu       sync.Mutex
+	used     time.Duration   // of the limit
+	last     time.Time       // when the host was last found unreachable
+	replaced map[string]bool // the services' allocations, in this outage
+}
+
+// count adds an outage up to now. Outages add up, so that a host can't keep a run by returning for a moment now and then.
+func (w *wait) count(silent time.Duration) (isNew bool) {
+	passed := time.Since(w.last)
+	w.last = time.Now()
+	if passed <= silent {
+		w.used += passed
+		return false
+	}
+	connected := passed - silent
+	w.used = max(w.used-connected/earnBack, 0) + silent
+	w.replaced = map[string]bool{}
+	return true
+}
+
+// host is a host whose node is to be purged.
+type host struct {
+	nomad.Node
+	id             ledger.HostID
+	runs, services []*nomadstate.Allocation
+}
+
+// Evict purges a host's node, or returns ErrWaiting. The caller then asks again while the host stays unreachable.
+func (w *Waiter) Evict(ctx context.Context, name string) (nodes int, _ error) {
+	h, err := w.describe(name)
+	if err != nil {
+		return 0, err
+	}
+	if h == nil {
+		return w.Nodes.Evict(ctx, name)
+	}
+	if err := w.spare(ctx, h); err != nil {
+		return 0, err
+	}
+	if err := w.endPay(ctx, h); err != nil {
+		w.Log.WarnContext(ctx, "a lost run may be paid for some minutes beside its replacement", "host", name, "error", err)
+	}
+	nodes, err = w.purge(ctx, h)
+	if err == nil {
+		w.forget(name) // its next runs have the whole limit
+	}
+	return nodes, err
+}
+
+func (w *Waiter) purge(ctx context.Context, h *host) (nodes int, _ error) {
+	if !h.Aside || len(h.Allocs) == 0 {
+		return w.Nodes.Evict(ctx, h.Host)
+	}
+	_, _, err := w.API.Nodes().Purge(h.ID, query(ctx, "")) // Nodes.Evict skips a node that is set aside
+	if err != nil {
+		return 0, fmt.Errorf("purge node %s: %w", h.ID, err)
+	}
+	return 1, nil
+}
+
+// Readmit also ends the drain of a node whose runs have waited.
+func (w *Waiter) Readmit(ctx context.Context, node string) error {
+	_, err := w.API.Nodes().UpdateDrainOpts(node, &api.DrainOptions{}, (&api.WriteOptions{}).WithContext(ctx))
+	if err != nil {
+		return fmt.Errorf("end the drain of node %s: %w", node, err)
+	}
+	return w.Nodes.Readmit(ctx, node)
+}
+
+// describe returns nil for a host without a node. It does so for a directly connected host too, whose client may learn
+// that it is ineligible, and would register as such after the purge.
+func (w *Waiter) describe(name string) (*host, error) {
+	nodes := w.View.Hosts()
+	i := slices.IndexFunc(nodes, func(n *nomad.Node) bool { return n.Host == name })
+	if i < 0 || nodes[i].Direct {
+		return nil, nil
+	}
+	h := &host{Node: *nodes[i]}
+	for id := range h.Jobs {
+		job := w.View.Job(id)
+		for _, a := range w.View.AllocationsOfJob(id) {
+			switch {
+			case job == nil, a.NodeID != h.ID, !a.HoldsRoom():
+			case job.Type == api.JobTypeService:
+				h.services = append(h.services, a)
+			case job.Type == api.JobTypeBatch && a.Started && !a.Stopping():
+				h.runs = append(h.runs, a)
+			}
+		}
+	}
+	err := w.Ledger.ReadHere(func(l *ledger.Ledger) {
+		row, _ := l.Host(name)
+		h.id = row.ID
+	})
+	return h, err
+}
+
+func (w *Waiter) waitOf(name string) *wait {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.waits == nil {
+		w.waits = map[string]*wait{}
+	}
+	if w.waits[name] == nil {
+		w.waits[name] = &wait{}
+	}
+	return w.waits[name]
+}
+
+func (w *Waiter) forget(name string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.waits, name)
+}
+
+// spare returns ErrWaiting, or a call's error, unless the node is to be purged now.
+func (w *Waiter) spare(ctx context.Context, h *host) error {
+	if len(h.runs) == 0 || len(h.services) > 0 && !w.canReplaceServices(h) {
+		return nil
+	}
+	state := w.waitOf(h.Host)
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	silent := w.Silent(uint32(h.id))
+	if silent < silence.Quiet { // only its Nomad client is missing
+		if time.Since(state.last) < reconnectWithin {
+			return ErrWaiting
+		}
+		return nil
+	}
+	isNew := state.count(silent)
+	if state.used >= w.Limit {
+		return nil
+	}
+	isWorthIt, err := w.isWorthWaiting(ctx, h, silent)
+	if !isWorthIt {
+		return err
+	}
+	if isNew {
+		w.Log.WarnContext(ctx, "a host is unreachable: its runs wait for it, and Nomad replaces its services", "host", h.Host, "runs", len(h.runs))
+	}
+	err = w.vacate(ctx, h, state)
+	if answer, ok := errors.AsType[api.UnexpectedResponseError](err); ok && answer.StatusCode() == http.StatusForbidden {
+		w.Log.WarnContext(ctx, `runs can't wait beside services, since the servers' Nomad token lacks "alloc-lifecycle"`, "host", h.Host)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return ErrWaiting
+}
+
+// canReplaceServices reports whether replacements start without a purge. They wait for the end of their predecessors,
+// unless package hostfront answers for a node that is set aside. A drain or pause of somebody else's must stay as it is.
+func (w *Waiter) canReplaceServices(h *host) bool {
+	isDirect := func(n *nomad.Node) bool { return n.Direct }
+	return (h.Open || h.Aside) && !slices.ContainsFunc(w.View.Hosts(), isDirect)
+}
+
+// isWorthWaiting reports whether one of the runs would lose more time than it has waited, or has nowhere to go.
+func (w *Waiter) isWorthWaiting(ctx context.Context, h *host, silent time.Duration) (bool, error) {
+	for _, run := range h.runs {
+		worked := time.Since(run.CreateTime) - silent
+		if worked > silent {
+			return true, nil
+		}
+	}
+	for _, run := range h.runs {
+		fits, err := w.fitsElsewhere(ctx, run)
+		if err != nil {
+			return false, fmt.Errorf("look for room for job %s: %w", run.JobID, err)
+		}
+		if !fits {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+func (w *Waiter) fitsElsewhere(ctx context.Context, run *nomadstate.Allocation) (bool, error) {
+	job, _, err := w.API.Jobs().Info(run.JobID, query(ctx, run.Namespace))
+	if err != nil {
+		return false, err
+	}
+	group := job.LookupTaskGroup(run.TaskGroup)
+	if group == nil { // a new version has removed it, so it needs no room
+		return true, nil
+	}
+	need, err := nomad.NeedOf(job, group)
+	if err != nil {
+		return false, err
+	}
+	nodes, err := w.Fitting(need, run.Namespace)
+	return slices.ContainsFunc(nodes, func(n *nomad.Node) bool { return n.ID != run.NodeID }), err
+}
+
+// vacate sets a node aside, and has Nomad replace its services. The drain alone would replace them one at a time, and
+// only while their groups are healthy.
+func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
+	if h.Open {
+		drain := &api.DrainOptions{
+			DrainSpec: &api.DrainSpec{IgnoreSystemJobs: true},
+			Meta:      map[string]string{"message": "joule's servers don't hear this host, and its runs wait for it", AsideKey: h.Host},
+		}
+		if _, err := w.API.Nodes().UpdateDrainOpts(h.ID, drain, (&api.WriteOptions{}).WithContext(ctx)); err != nil {
+			return fmt.Errorf("drain node %s: %w", h.ID, err)
+		}
+		h.Aside = true
+	}
+	var errs []error
+	for _, a := range h.services {
+		if state.replaced[a.ID] {
+			continue
+		}
+		// An allocation that is stopping already changes too, which makes its successor's client ask about it again.
+		_, err := w.API.Allocations().Stop(&api.Allocation{ID: a.ID}, query(ctx, a.Namespace))
+		state.replaced[a.ID] = err == nil
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// endPay gives the leases of runs that are given up a deadline of now, since their replacements are paid from now on.
+// If the purge fails, enforce.Orphans lifts the deadlines.
+func (w *Waiter) endPay(ctx context.Context, h *host) error {
+	if len(h.runs) == 0 {
+		return nil
+	}
+	leases, err := w.openLeases(h.id)
+	errs := []error{err}
+	for _, lease := range leases {
+		if slices.ContainsFunc(h.runs, func(a *nomadstate.Allocation) bool { return a.ID == lease.Alloc }) {
+			_, err := w.Ledger.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.SetLeaseDeadline{Lease: lease.ID, Ms: 1}})
+			errs = append(errs, err) // the ledger refuses it only if the lease has ended
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (w *Waiter) openLeases(of ledger.HostID) (open []ledger.Lease, err error) {
+	for id, more := ledger.LeaseID(0), true; more && err == nil; {
+		err = w.Ledger.ReadHere(func(l *ledger.Ledger) {
+			for range leasesPerRead {
+				id, more = l.NextOpenLease(id)
+				if !more {
+					break
+				}
+				if at, _ := l.Place(id); at.Host == of {
+					lease, _ := l.Lease(id)
+					open = append(open, lease)
+				}
+			}
+		})
+	}
+	return open, err
+}
+
+func query(ctx context.Context, namespace string) *api.QueryOptions {
+	return (&api.QueryOptions{Namespace: namespace}).WithContext(ctx)
+}
