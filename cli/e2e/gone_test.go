@@ -183,4 +183,11 @@ func TestR7_ARunOutlastsAnOutage(t *testing.T) {
 	if now := f.running(t, run); now.Id != lease.Id || now.State != lease.State {
 		t.Errorf("the run has lease L%d, which is %s; want L%d", now.Id, now.State, lease.Id)
 	}
+	sinceOutage := uint64(time.Since(silent).Milliseconds())
+	eventually(t, time.Minute, "pay for the time of the outage", func() error {
+		if now := f.running(t, run); now.Billed.GetWallMs() < sinceOutage || now.Refused.GetWallMs() > 0 {
+			return fmt.Errorf("%v is billed, and %v is refused", now.Billed, now.Refused)
+		}
+		return nil
+	})
 }

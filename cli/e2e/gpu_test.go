@@ -58,7 +58,7 @@ func TestGPUsAreMeasured(t *testing.T) {
 	nvmlstub.NeedPoCL(t)
 	preparePrograms(t)
 	stub := nvmlstub.Build(t, false)
-	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 1536 1008", "gpu GPU-e2e-small NVIDIA Tiny", "mem GPU-e2e-small 64 0",
+	stub.Set("driver 550.54.15", "gpu GPU-e2e-a NVIDIA H100", "mem GPU-e2e-a 1024 880", "gpu GPU-e2e-small NVIDIA Tiny", "mem GPU-e2e-small 64 0",
 		"gpu GPU-e2e-b NVIDIA Sizeless")
 	// After a round that a stalled machine has spoilt, the next one comes within minutes.
 	cfg := devcluster.Config{Measure: true, ServerExtra: "market {\n  measure_every = \"1m\"\n}\n"}
@@ -68,7 +68,7 @@ func TestGPUsAreMeasured(t *testing.T) {
 		_, err := outcomeIs(c.command("market", "--gpu", "Tiny", "--output", "json"), 0, `"gpu_claimed_mib": ?64,\s*"gpu_measured_mib": ?56,`)
 		return err
 	})
-	c.types(0, `CLAIMED GIB +SHOWN GIB +GB/S.*H100 +crowd +1 of 1 +1\.5 +0\.0 +[1-9].*Sizeless +crowd +0 of 1 +0\.0 +unmeasured`, "market", "--gpu", "any")
+	c.types(0, `CLAIMED GIB +SHOWN GIB +GB/S.*H100 +crowd +1 of 1 +1\.0 +0\.0 +[1-9].*Sizeless +crowd +0 of 1 +0\.0 +unmeasured`, "market", "--gpu", "any")
 	c.types(124, "1 host without such a GPU", "run", "--gpu-memory", "24GiB", "--memory", "32", "--max-wait", "2s", c.image)
 }
 

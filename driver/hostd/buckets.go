@@ -118,6 +118,7 @@ func (t *task) startTransfers(p container.Proc, req *hostapi.StartRequest) {
 		Stopping:    func() bool { return t.signalled.Load() || t.record().Signalled },
 		EndedFirst:  func() bool { return t.record().EndedFirst },
 		Ended:       func() bool { return hasMarker(req, batchinit.EndedFile) },
+		MayStore:    t.mayStore,
 		Request:     request,
 		Converse: func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error {
 			input, w, err := os.Pipe() // with a file as its input, a process's end doesn't wait for the input's end

@@ -124,6 +124,7 @@ type surroundings struct {
 	probeEvery  time.Duration // between questions whether a task is ready
 	unreadyFrom time.Duration // that its customer is told that it isn't
 
+	deliveryWait   time.Duration // for a run's results, after its card has died
 	successorWait  time.Duration // for another member to take the slot of one that is stopped
 	overtimeAfter  time.Duration // without a slot, before a member costs the host's prices
 	uncollectedFor time.Duration // before a member is stopped whose start Nomad never heard of
@@ -139,7 +140,7 @@ type surroundings struct {
 
 func system() surroundings {
 	return surroundings{openWait: openWait, now: time.Now, allocEvery: allocEvery, slotWait: slotWait, probeEvery: probeEvery, unreadyFrom: unreadyFrom,
-		successorWait: successorWait, overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep,
+		deliveryWait: deliveryWait, successorWait: successorWait, overtimeAfter: overtimeAfter, uncollectedFor: uncollectedFor, vacateStep: vacateStep, inhibitSleep: machine.InhibitSleep,
 		shuttingDown: machine.ShuttingDown, syncDir: statefile.SyncDir}
 }
 

@@ -392,6 +392,7 @@ type rig struct {
 	looks         time.Duration // between those for allocations
 	slotWait      time.Duration
 	successorWait time.Duration
+	deliveryWait  time.Duration
 	probes        time.Duration // between those for readiness
 	unready       time.Duration // that is told
 	clock         stepped
@@ -437,7 +438,7 @@ func shortDir(t testing.TB) string {
 
 func newRig(t *testing.T) *rig {
 	t.Helper()
-	r := &rig{t: t, runner: newFakeRunner(), openWait: openWait, looks: allocEvery, slotWait: slotWait, successorWait: successorWait, probes: 20 * time.Millisecond, unready: unreadyFrom, free: overtimeAfter, uncollected: uncollectedFor, srv: sessiontest.New(t), logs: &lockedBuffer{}}
+	r := &rig{t: t, runner: newFakeRunner(), openWait: openWait, looks: allocEvery, slotWait: slotWait, successorWait: successorWait, deliveryWait: deliveryWait, probes: 20 * time.Millisecond, unready: unreadyFrom, free: overtimeAfter, uncollected: uncollectedFor, srv: sessiontest.New(t), logs: &lockedBuffer{}}
 	r.cfg = Default()
 	r.cfg.DataDir = filepath.Join(shortDir(t), "data")
 	r.cfg.Host = "h1"
@@ -461,7 +462,7 @@ func (r *rig) start() *rig {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	log := slog.New(slog.NewTextHandler(r.logs, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	around := surroundings{vacateStep: 20 * time.Millisecond, inhibitSleep: r.inhibitSleep, openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, successorWait: r.successorWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
+	around := surroundings{vacateStep: 20 * time.Millisecond, inhibitSleep: r.inhibitSleep, openWait: r.openWait, now: r.clock.now, allocEvery: r.looks, slotWait: r.slotWait, successorWait: r.successorWait, deliveryWait: r.deliveryWait, probeEvery: r.probes, unreadyFrom: r.unready, overtimeAfter: r.free, uncollectedFor: r.uncollected, reached: func(from, to stage) {
 		if !slices.Contains(lifecycle[from].next, to) {
 			r.t.Errorf("a task went from %q to %q", from, to)
 		}

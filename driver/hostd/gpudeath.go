@@ -2,6 +2,8 @@ package hostd
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -18,8 +20,11 @@ import (
 const (
 	// stuckWait is how long a killed task may hang in the card's driver before it counts as ended.
 	stuckWait = 5 * time.Second
-	// crashVerdictWait is how long the end of a task that has crashed waits for a probe that is slow or restarting.
-	crashVerdictWait = 5 * time.Second
+	// The end of a task that has crashed waits this long for a slow probe's answer, and this long for a probe that restarts.
+	slowProbeWait, probeRestartWait = 30 * time.Second, 3 * time.Second
+	// deliveryWait is how long a run whose command has succeeded may outlive its card. It is limited because its
+	// cards are no longer billed, and the task itself says that it has succeeded.
+	deliveryWait = 10 * time.Minute
 )
 
 // watchCards reads the task's cards until ctx ends, and ends the task if one dies.
@@ -33,11 +38,10 @@ func (t *task) watchCards(ctx context.Context, track *gpuTrack) {
 	if t.noteCardFault() == "" {
 		return
 	}
-	req := t.record().Request
-	if hasMarker(&req, batchinit.EndedFile) { // the command has ended, and its results need no card to be delivered
+	if t.onlyDelivers() && !machine.Sleep(ctx, t.d.around.deliveryWait) {
 		return
 	}
-	// The slot moves first, because the kill may hang. But a fenced task keeps its slot until it has ended.
+	// The slot moves first, because the kill may hang. But a fenced task keeps its slot until it counts as ended.
 	if t.member.Load() != nil && !t.strict {
 		t.report(func(m *standby.Member) { m.Ready, m.Ended = false, true })
 	}
@@ -47,6 +51,45 @@ func (t *task) watchCards(ctx context.Context, track *gpuTrack) {
 	}
 }
 
+// cleanUpOnceGone removes what a stuck task has left, if the card's driver ever lets it go.
+func (t *task) cleanUpOnceGone(p container.Proc) {
+	select {
+	case <-p.Done():
+		t.cleanUp()
+	case <-t.d.ctx.Done():
+	}
+}
+
+// onlyDelivers reports whether the task is a run whose command has succeeded. Its results need no card.
+func (t *task) onlyDelivers() bool {
+	req := t.record().Request
+	if !req.Init || req.Pool != nil {
+		return false
+	}
+	// The task controls this file, so it may be a link or a pipe.
+	marker, err := os.OpenFile(filepath.Join(req.LocalDir, batchinit.EndedFile), os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = marker.Close() }()
+	exit := make([]byte, 2)
+	n, _ := marker.ReadAt(exit, 0) // a pipe refuses this at once
+	return string(exit[:n]) == "0"
+}
+
+// mayStore reports whether the files of a run whose command has ended can be trusted. A program that fails on a dead
+// card may have saved what it read from that card.
+func (t *task) mayStore(ctx context.Context) bool {
+	track := t.gpu.Load()
+	if track == nil || t.onlyDelivers() {
+		return true
+	}
+	if !t.signalled.Load() { // a stopped task has no time to wait
+		track.awaitVerdict(ctx)
+	}
+	return t.noteCardFault() == ""
+}
+
 // awaitVerdictOnCrash reads the cards of a task that has crashed. A program usually notices a card's death before the next poll does.
 func (t *task) awaitVerdictOnCrash(p container.Proc) {
 	track := t.gpu.Load()
@@ -54,11 +97,14 @@ func (t *task) awaitVerdictOnCrash(p container.Proc) {
 	if track == nil || err != nil || exit.Code == 0 && exit.Signal == 0 || t.signalled.Load() || t.isFinal() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(t.d.ctx, crashVerdictWait)
-	defer cancel()
-	for {
-		isRead := track.poll(ctx, crashVerdictWait)
-		if isRead || !machine.Sleep(ctx, inventoryRetry) {
+	track.awaitVerdict(t.d.ctx)
+}
+
+// awaitVerdict polls until the cards' verdicts are current, or the probe has had its time.
+func (g *gpuTrack) awaitVerdict(ctx context.Context) {
+	for began := time.Now(); g.cardFault() == ""; {
+		isRead := g.poll(ctx, slowProbeWait)
+		if isRead || time.Since(began) >= probeRestartWait || !machine.Sleep(ctx, inventoryRetry) {
 			return
 		}
 	}

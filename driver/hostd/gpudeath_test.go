@@ -185,7 +185,7 @@ func TestH8_ACrashOnADeadCardIsTheHosts(t *testing.T) {
 func TestH8_ResultsAreDeliveredWithoutTheCard(t *testing.T) {
 	r := newCardRig(t)
 	req := gpuRequest(1, "GPU-a")
-	req.LocalDir = t.TempDir()
+	req.Init, req.LocalDir = true, t.TempDir()
 	_, p := r.run(req)
 	testkit.NoError(t, os.WriteFile(filepath.Join(req.LocalDir, batchinit.EndedFile), []byte("0"), 0o600))
 	r.says("lost GPU-a")
@@ -194,6 +194,57 @@ func TestH8_ResultsAreDeliveredWithoutTheCard(t *testing.T) {
 	r.records(req, len(lease.Accepted)+5)
 	p.end(0, 0)
 	r.endsWith(req, "")
+}
+
+func TestH8_NoOtherTaskOutlivesItsCard(t *testing.T) {
+	write := func(exit string) func(string) error {
+		return func(path string) error { return os.WriteFile(path, []byte(exit), 0o600) }
+	}
+	for name, c := range map[string]struct {
+		isRun bool
+		mark  func(path string) error
+		wait  time.Duration
+	}{
+		"a failed command":     {true, write("1"), time.Hour},
+		"no run":               {false, write("0"), time.Hour},
+		"a pipe":               {true, func(path string) error { return unix.Mkfifo(path, 0o600) }, time.Hour},
+		"a link":               {true, func(path string) error { return errors.Join(write("0")(path+"2"), os.Symlink(path+"2", path)) }, time.Hour},
+		"a delivery that lags": {true, write("0"), time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newCardRig(t)
+			r.deliveryWait = c.wait
+			r.restart()
+			r.listed()
+			req := gpuRequest(1, "GPU-a")
+			req.Init, req.LocalDir = c.isRun, t.TempDir()
+			r.run(req)
+			testkit.NoError(t, c.mark(filepath.Join(req.LocalDir, batchinit.EndedFile)))
+			r.says("lost GPU-a")
+			r.endsWith(req, startcode.GPULost)
+		})
+	}
+}
+
+func TestH8_ADeadSliceIsReportedAfterARestart(t *testing.T) {
+	t.Parallel()
+	r := &cardRig{newPoolRig(t, 1), nvmlstub.BuildWithHealth(t)}
+	divided := []string{"mig GPU-a 1", "slice GPU-a MIG-x 1 1"}
+	r.says(divided...)
+	r.cfg.GPU = gpuConfig(t, r.stub, "MIG-x", "GPU-b")
+	r.start()
+	r.listed()
+	r.grant(1)
+	req := gpuRequest(1, "MIG-x")
+	r.run(req)
+	r.says(append(divided, "xid GPU-a 48")...)
+	r.endsWith(req, startcode.GPUCrashed)
+	r.says(divided...)
+	r.restart()
+	r.listed()
+	if faulty := r.gpuInfo().Faulty; len(faulty) != 1 || !strings.Contains(faulty[0], "Xid 48") {
+		t.Errorf("got %q", faulty)
+	}
 }
 
 func TestH8_ATaskThatHangsInTheDriverGivesUpItsSlotAndEnds(t *testing.T) {
@@ -208,6 +259,16 @@ func TestH8_ATaskThatHangsInTheDriverGivesUpItsSlotAndEnds(t *testing.T) {
 	r.hears(req, "that it has ended", (*joulev1.Member).GetEnded)
 	r.endsWith(req, startcode.GPUCrashed)
 	r.bill(req)
+
+	cleanups := func() int {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		return p.cleanups
+	}
+	r.await("a first try to clean up", func() bool { return cleanups() > 0 })
+	before := cleanups()
+	p.end(0, unix.SIGKILL)
+	r.await("another try once its processes are gone", func() bool { return cleanups() > before })
 }
 
 func TestH8_AFencedTaskKeepsItsSlotUntilItHasEnded(t *testing.T) {

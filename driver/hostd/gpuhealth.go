@@ -86,10 +86,12 @@ func aboutGPU(d *gpu.Device, rest string) string {
 
 // faulty names the dead and doubtful cards that are meant to be sold.
 func (g *gpus) faulty(devices []gpu.Device) (problems []string) {
+	named := map[string]bool{} // a GPU comes before its slices, and stands for them
 	for _, d := range devices {
 		found := g.verdict(&d)
 		isFaulty := found.Verdict == gpuwatch.Dead || found.Verdict == gpuwatch.Doubtful
-		if isFaulty && d.Parent == "" && !g.excluded(&d) {
+		if isFaulty && !named[d.Parent] && !g.excluded(&d) {
+			named[d.UUID] = true
 			problems = append(problems, aboutGPU(&d, found.Why))
 		}
 	}

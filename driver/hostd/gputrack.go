@@ -68,7 +68,8 @@ func (t *task) track(since func(uuid string) uint64) *gpuTrack {
 	g := &gpuTrack{
 		gpus: t.d.gpus, devices: t.devices, container: t.record().ContainerID, log: t.log,
 		series: map[string]*gpuwatch.Series{}, news: map[string]meter.DeviceReading{}, readAt: time.Now(),
-		first: make(chan struct{}), goodNs: 1, // before any boundary, since 0 would confirm them all
+		first: make(chan struct{}), fault: t.record().CardFault,
+		goodNs: 1, // 0 would mean that the devices work now
 	}
 	floor := uint64(time.Now().Add(-sampleLookback).UnixMicro())
 	for _, uuid := range t.devices {

@@ -278,6 +278,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 		t.finish(p)
 	case <-t.stuck:
 		t.finish(p)
+		t.d.wg.Go(func() { t.cleanUpOnceGone(p) })
 	case <-t.d.ctx.Done():
 	}
 }

@@ -99,9 +99,9 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
 		p.server.CloseEndedLeases, p.tenants.Enforce}
-	orphans := &enforce.Orphans{Node: p.node, Mirror: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, Log: p.log}
+	orphans := &enforce.Orphans{Node: p.node, Mirror: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, IsCutOff: p.nomad.state.IsCutOff, Log: p.log}
 	duties = append(duties, p.notary.SealWhenDue, orphans.Run, p.runs.Run)
-	reviver := &revive.Reviver{View: p.nomad.state, Nomad: p.nomad.API(), IsCustomer: p.isCustomer, Log: p.log}
+	reviver := &revive.Reviver{View: p.nomad.state, Nomad: p.nomad.API(), IsCustomer: p.isActiveCustomer, Log: p.log}
 	duties = append(duties, reviver.Run)
 	duties = append(duties, p.marketDuties()...)
 	if p.volumes != nil {
@@ -137,9 +137,12 @@ func (p *parts) services() []*services.Service {
 	return list
 }
 
-func (p *parts) isCustomer(namespace string) (found bool) {
-	_ = p.node.ReadHere(func(l *ledger.Ledger) { _, found = l.CustomerOfNamespace(namespace) }) // fails only while the server ends
-	return found
+func (p *parts) isActiveCustomer(namespace string) (isActive bool) {
+	_ = p.node.ReadHere(func(l *ledger.Ledger) { // fails only while the server ends
+		customer, found := l.CustomerOfNamespace(namespace)
+		isActive = found && customer.Status == ledger.CustomerActive
+	})
+	return isActive
 }
 
 func (p *parts) capacity() *capacity.Controller {

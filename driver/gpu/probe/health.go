@@ -47,10 +47,7 @@ func (l *Library) fault(dev nvml.Device) string {
 }
 
 // fatalFault returns why a task can't go on on a device that still answers, or "".
-func (l *Library) fatalFault(dev nvml.Device, uuid string) string {
-	if log := l.xids[uuid]; log != nil && log.fault != "" {
-		return log.fault
-	}
+func (l *Library) fatalFault(dev nvml.Device) string {
 	// With the other actions, NVIDIA lets work that is running continue.
 	if action := l.recoveryAction(dev); action == nvml.GPU_RECOVERY_ACTION_GPU_RESET || action == nvml.GPU_RECOVERY_ACTION_NODE_REBOOT {
 		return recoveryFault(action)

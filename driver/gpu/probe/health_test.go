@@ -39,6 +39,42 @@ func TestFabricAndXids(t *testing.T) {
 	}
 }
 
+func TestWhatAReadingSaysOfACardThatMisbehaves(t *testing.T) {
+	const lookUp, byIndex = "fail nvmlDeviceGetHandleByUUID ", "fail nvmlDeviceGetHandleByIndex_v2 "
+	for name, c := range map[string]struct {
+		lines                    []string
+		isBroken, isLost, isDark bool
+	}{
+		"a fatal Xid, then timeouts":     {lines: []string{"xid GPU-a 119", lookUp + "10"}, isBroken: true},
+		"a fatal Xid, then a reset":      {lines: []string{"xid GPU-a 119", "fail nvmlDeviceGetTotalEnergyConsumption 16"}, isBroken: true},
+		"a search that times out":        {lines: []string{lookUp + "999", byIndex + "10"}, isDark: true},
+		"a handle that outlasts its GPU": {lines: []string{"fail nvmlDeviceGetUUID 999"}, isLost: true},
+	} {
+		stub := nvmlstub.BuildWithHealth(t)
+		stub.Set("gpu GPU-a X")
+		probe, query := client(t, stub.Path), []gpu.Query{{UUID: "GPU-a"}}
+		testkit.Must(probe.Read(t.Context(), query))
+		stub.Set(append([]string{"gpu GPU-a X"}, c.lines...)...)
+		got := testkit.Must(probe.Read(t.Context(), query))[0]
+		if (got.Broken != "") != c.isBroken || got.Lost != c.isLost || (got.Error != "") != c.isDark {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+func TestReadingsResumeAfterTheDriverHasFailed(t *testing.T) {
+	stub := nvmlstub.BuildWithHealth(t)
+	stub.Set("gpu GPU-a X", "fail nvmlDeviceGetCount_v2 999")
+	probe, query := client(t, stub.Path), []gpu.Query{{UUID: "GPU-a"}}
+	if readings, err := probe.Read(t.Context(), query); err == nil {
+		t.Errorf("without a driver: got %+v", readings)
+	}
+	stub.Set("gpu GPU-a X")
+	if got := testkit.Must(probe.Read(t.Context(), query))[0]; got.Error != "" || got.Lost {
+		t.Errorf("afterwards: got %+v", got)
+	}
+}
+
 func TestStartCUDA(t *testing.T) {
 	stub := nvmlstub.Build(t, false)
 	self, err := os.Executable()

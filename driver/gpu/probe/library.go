@@ -45,14 +45,7 @@ func (l *Library) Answer(req gpu.Request) gpu.Response {
 	case req.Accounting != nil:
 		resp.Accounting, err = l.accounting(req.Accounting)
 	default:
-		if !l.listed {
-			_, _ = l.inventory() // each reading reports its own failure
-		}
-		l.readXids()
-		resp.Read = make([]gpu.Reading, 0, len(req.Read))
-		for _, q := range req.Read {
-			resp.Read = append(resp.Read, l.read(q))
-		}
+		resp.Read, err = l.readAll(req.Read)
 	}
 	if err != nil {
 		resp.Error = err.Error()

@@ -10,14 +10,32 @@ import (
 	"github.com/joulecloud/joule/driver/gpu"
 )
 
+// readAll takes in the driver's events, and reads the devices.
+func (l *Library) readAll(queries []gpu.Query) ([]gpu.Reading, error) {
+	if !l.listed {
+		if _, err := l.inventory(); !l.up { // it has unloaded the library; each reading reports any other failure
+			return nil, err
+		}
+	}
+	l.readXids()
+	readings := make([]gpu.Reading, 0, len(queries))
+	for _, q := range queries {
+		readings = append(readings, l.read(q))
+	}
+	return readings, nil
+}
+
 // handle finds a GPU or a MIG device.
 func (l *Library) handle(uuid string) (nvml.Device, nvml.Return) {
 	if !l.can("nvmlDeviceGetHandleByUUID") {
 		return nil, nvml.ERROR_FUNCTION_NOT_FOUND
 	}
 	dev, ret := l.nvml.DeviceGetHandleByUUID(uuid)
-	// A lost GPU often gives an unknown error. The library also fails if it comes upon another lost GPU on its way.
-	if !unusable(ret) && ret != nvml.ERROR_UNKNOWN && ret != nvml.ERROR_NOT_FOUND {
+	if ret == nvml.SUCCESS {
+		_, ret = dev.GetUUID() // a handle can outlast its device
+	}
+	// The library also fails if it comes upon another lost GPU on its way.
+	if !mayBeLost(ret) {
 		return dev, ret
 	}
 	dev, searched := l.search(uuid)
@@ -33,9 +51,16 @@ func (l *Library) search(uuid string) (nvml.Device, nvml.Return) {
 	if ret != nvml.SUCCESS {
 		return nil, ret
 	}
+	result := nvml.ERROR_GPU_IS_LOST
 	for i := range n {
 		dev, ret := l.nvml.DeviceGetHandleByIndex(i)
+		if ret == nvml.SUCCESS {
+			_, ret = dev.GetUUID()
+		}
 		if ret != nvml.SUCCESS {
+			if !mayBeLost(ret) { // such as a timeout: this may be the device, and it may work
+				result = ret
+			}
 			continue
 		}
 		for _, d := range append([]nvml.Device{dev}, l.slices(dev)...) {
@@ -44,7 +69,12 @@ func (l *Library) search(uuid string) (nvml.Device, nvml.Return) {
 			}
 		}
 	}
-	return nil, nvml.ERROR_GPU_IS_LOST
+	return nil, result
+}
+
+// mayBeLost says whether a lost GPU gives a result. It often gives an unknown error.
+func mayBeLost(ret nvml.Return) bool {
+	return unusable(ret) || ret == nvml.ERROR_UNKNOWN || ret == nvml.ERROR_NOT_FOUND
 }
 
 // unusable says whether a result means that nothing runs on the device any more: it is
@@ -56,6 +86,10 @@ func unusable(ret nvml.Return) bool {
 // read reads what can be read of one device.
 func (l *Library) read(q gpu.Query) gpu.Reading {
 	r := gpu.Reading{UUID: q.UUID}
+	if log := l.xids[q.UUID]; log != nil && log.fault != "" { // a call to such a card may fail or hang
+		r.Broken = log.fault
+		return r
+	}
 	dev, ret := l.handle(q.UUID)
 	switch {
 	case unusable(ret), ret == nvml.ERROR_NOT_FOUND:
@@ -83,7 +117,7 @@ func (l *Library) read(q gpu.Query) gpu.Reading {
 	if r.MemoryUsedMiB, ret = l.memoryUsed(dev); gone(ret) {
 		return r
 	}
-	r.Broken = l.fatalFault(dev, q.UUID)
+	r.Broken = l.fatalFault(dev)
 	r.Processes, ret = l.processes(dev, q.UUID)
 	gone(ret)
 	return r

@@ -119,6 +119,22 @@ func TestExitCodeVouchesOnlyForItsOwnAttempt(t *testing.T) {
 }
 
 // A successor that found the last checkpoint without the results would do nothing, and report success.
+func TestH8_NothingIsStoredFromADeadCard(t *testing.T) {
+	inWorld(t, "dead", func(w *world) {
+		w.config = batchinit.Config{BucketOut: true, CheckpointEvery: time.Minute}
+		w.command = func() {
+			w.write("out/model", []byte("NaN"))
+			w.write("checkpoint/step", []byte("NaN"))
+		}
+		run := w.hostd()
+		run.MayStore = func(context.Context) bool { return false }
+		run.Do(w.t.Context())
+		if w.get("run/model") != nil || w.get("run/ckpt/"+w.grant.OwnCheckpoint) != nil {
+			w.t.Error("the files were stored")
+		}
+	})
+}
+
 func TestResultsOfASuccessComeBeforeItsLastCheckpoint(t *testing.T) {
 	inWorld(t, "order", func(w *world) {
 		w.config = batchinit.Config{BucketOut: true, CheckpointEvery: time.Minute}

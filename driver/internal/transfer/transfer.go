@@ -49,6 +49,8 @@ type Run struct {
 	Ended      func() bool // the command has ended
 	Stopping   func() bool // the task has got its stop signal
 	EndedFirst func() bool // its command had ended by then; it may be nil
+	// MayStore says whether the files that the command has left are fit to be stored. If not, hostd ends the task. It may be nil.
+	MayStore func(ctx context.Context) bool
 	// Request makes a request of the task's init.
 	Request func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error
 	// Converse is Request for an input that stays open: it returns as soon as the request has ended.
@@ -137,6 +139,9 @@ func (r *Run) do(ctx context.Context) error {
 	}
 	if err := r.awaitCommand(ctx); err != nil {
 		return err
+	}
+	if r.MayStore != nil && !r.MayStore(ctx) {
+		return nil
 	}
 	if err := r.store(ctx); err != nil {
 		return err

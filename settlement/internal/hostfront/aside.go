@@ -11,12 +11,12 @@ func isAside(node object) bool {
 	return mark != "" && text(node["SchedulingEligibility"]) == api.NodeSchedulingIneligible
 }
 
-// statusForSuccessor returns the client status that an allocation's successor is told. A service on an unreachable host
-// counts as lost also while runs keep that node in Nomad (rule R7). Its successor would otherwise wait as long as they do.
+// statusForSuccessor returns the client status that an allocation's successor is told. On an unreachable host, a service
+// or a pending task counts as lost also while runs keep that node in Nomad (rule R7). Its successor would otherwise wait as long as they do.
 func (l *Link) statusForSuccessor(alloc object) (any, error) {
 	status := alloc["ClientStatus"]
-	isUnderWay := text(status) == api.AllocClientStatusRunning || text(status) == api.AllocClientStatusPending
-	if !isUnderWay || text(child(alloc["Job"])["Type"]) != api.JobTypeService {
+	isServing := text(status) == api.AllocClientStatusRunning && text(child(alloc["Job"])["Type"]) == api.JobTypeService
+	if !isServing && text(status) != api.AllocClientStatusPending {
 		return status, nil
 	}
 	node, err := l.lookUpNode(text(alloc["NodeID"]))

@@ -44,7 +44,7 @@ func testWaitingRun(t *testing.T, c *cluster) {
 		_, _, err := c.api.Jobs().Register(job, nil)
 		testkit.NoError(t, err)
 		silent.alloc = silent.awaitAlloc(t)
-		states := object{"main": object{"State": "running", "StartedAt": time.Now(), "Events": []any{object{"Type": api.TaskStarted}}}}
+		states := object{"main": object{"State": "running", "StartedAt": testkit.Must(time.Now().MarshalBinary()), "Events": []any{object{"Type": api.TaskStarted}}}}
 		update := object{"ID": silent.alloc, "NodeID": silent.node, "ClientStatus": "running", "TaskStates": states}
 		testkit.Must(silent.call("Node.UpdateAlloc", object{"AuthToken": silent.secret, "Alloc": []any{update}}))
 		return silent.alloc
@@ -92,6 +92,22 @@ func testWaitingRun(t *testing.T, c *cluster) {
 	if status := text(other.getAlloc(t, app)["ClientStatus"]); status != api.AllocClientStatusRunning {
 		t.Errorf("on a connected host, a stopping allocation is said to be %s", status)
 	}
+
+	// The operator's own decisions outlast the host's return.
+	isAside := func() bool { return len(testkit.Must(server.SetAsides(t.Context()))) > 0 }
+	testkit.Must(c.api.Nodes().ToggleEligibility(silent.node, false, nil))
+	if isAside() {
+		t.Error("a node that the operator has closed counts as set aside")
+	}
+	testkit.Must(c.api.Nodes().ToggleEligibility(silent.node, true, nil))
+	evict(runwait.ErrWaiting)
+	testkit.Must(c.api.Nodes().UpdateDrain(silent.node, &api.DrainSpec{Deadline: time.Hour}, false, nil))
+	testkit.NoError(t, waiter.Readmit(t.Context(), silent.node))
+	node, _, err = c.api.Nodes().Info(silent.node, nil)
+	if err != nil || node.DrainStrategy == nil || isAside() {
+		t.Errorf("the operator's drain is %+v, %v", node.DrainStrategy, err)
+	}
+	testkit.Must(c.api.Nodes().UpdateDrain(silent.node, nil, true, nil))
 
 	evict(runwait.ErrWaiting)
 	waiter.Limit = 0

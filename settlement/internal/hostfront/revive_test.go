@@ -50,7 +50,7 @@ func testRevivedApps(t *testing.T, c *cluster) {
 		testkit.NoError(t, err)
 		first := awaitAllocs(name, 1)[0].ID
 		ended := time.Now().Add(-time.Minute) // its delay is over, so Nomad makes no evaluation for later
-		update := object{"ID": first, "NodeID": h.node, "ClientStatus": "failed", "TaskStates": object{"main": object{"State": "dead", "Failed": true, "FinishedAt": ended,
+		update := object{"ID": first, "NodeID": h.node, "ClientStatus": "failed", "TaskStates": object{"main": object{"State": "dead", "Failed": true, "FinishedAt": testkit.Must(ended.MarshalBinary()),
 			"Events": []any{object{"Type": api.TaskTerminated, "ExitCode": 1, "Time": ended.UnixNano()}}}}}
 		if name == api.DeploymentStatusSuccessful {
 			update["DeploymentStatus"] = object{"Healthy": true}

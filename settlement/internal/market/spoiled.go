@@ -3,6 +3,9 @@ package market
 import (
 	"maps"
 	"slices"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
@@ -66,9 +69,9 @@ func (m *Market) shun(g *groupState, p *proposal, candidates []*nomad.Node) ([]*
 	return slices.DeleteFunc(candidates, func(node *nomad.Node) bool { return slices.Contains(p.shunned, node.Host) }), nil
 }
 
-// reconsider takes the spoilers off the shortlist of a group that waits. If a batch job has no host left to wait
-// for, it gives the hosts that the job has avoided another try, after which the job starts or fails.
-func (m *Market) reconsider(g *groupState, nodes []*nomad.Node) (bool, error) {
+// reconsider takes the spoilers off the shortlist of a group that waits. It gives the hosts that the group has avoided
+// another try once its failed starts are old, since their fault may have passed, or if a batch job has no other host to wait for.
+func (m *Market) reconsider(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
 	if len(g.spoilers)+len(g.avoided) == 0 {
 		return false, nil
 	}
@@ -79,17 +82,34 @@ func (m *Market) reconsider(g *groupState, nodes []*nomad.Node) (bool, error) {
 	}
 	old := nomad.ShortlistOf(g.group)
 	isListed := func(host string) bool { return old == nil || slices.Contains(old.Hosts, host) }
-	switch {
-	case slices.ContainsFunc(p.shunned, isListed):
-	case g.isBatch && len(p.later) == 0 && old != nil && len(old.Avoided) > 0:
-		g.avoided = nil
+	mayReturn := g.isBatch && len(p.later) == 0 || !slices.ContainsFunc(job.allocs, hasJustFailedToStart)
+	if mayReturn && g.stopAvoiding() {
 		p, err = m.proposeAmongAll(g, nodes, 0)
 		if err != nil {
 			return false, err
 		}
-	default:
+	} else if !slices.ContainsFunc(p.shunned, isListed) {
 		return false, nil
 	}
 	p.apply(g)
 	return true, nil
+}
+
+func hasJustFailedToStart(a *api.AllocationListStub) bool {
+	why, at := nomad.StartFailure(a)
+	return why != "" && time.Since(at) < nomadstate.SpoiledFor
+}
+
+// stopAvoiding forgets the hosts that the servers or `joule run` have ruled out, and reports whether there were any.
+// Another job's constraints are its customer's.
+func (g *groupState) stopAvoiding() (hadAny bool) {
+	if g.isRun {
+		g.group.Constraints = slices.DeleteFunc(g.group.Constraints, func(c *api.Constraint) bool { return *c == *nomad.AvoidHost(c.RTarget) })
+	}
+	isFree := func(host string) bool {
+		return !slices.ContainsFunc(g.group.Constraints, func(c *api.Constraint) bool { return *c == *nomad.AvoidHost(host) })
+	}
+	hadAny = slices.ContainsFunc(g.avoided, isFree)
+	g.avoided = slices.DeleteFunc(slices.Clone(g.avoided), isFree)
+	return hadAny
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -79,10 +80,10 @@ func TestR4_ASpoiledStartWaitsForABusyHost(t *testing.T) {
 
 func TestH3_ACustomersWaitingJobsLeaveASpoiler(t *testing.T) {
 	m, nodes := busyMarket(t, "a", "b")
-	_, g := groupOfType("batch")
+	job, g := groupOfType("batch")
 	g.spoilers = []string{"broken"}
 	for _, want := range []bool{true, false} {
-		if changed := testkit.Must(m.reconsider(g, nodes)); changed != want || placeable(g) != "a b" {
+		if changed := testkit.Must(m.reconsider(job, g, nodes)); changed != want || placeable(g) != "a b" {
 			t.Errorf("got %q, changed %v; want the busy hosts, once", placeable(g), changed)
 		}
 	}
@@ -107,15 +108,33 @@ func TestH3_ANewJobAvoidsASpoilerUnlessNoOtherHostFits(t *testing.T) {
 	}
 }
 
-func TestR4_ARunDoesNotWaitForAHostThatIsGone(t *testing.T) {
-	for want, others := range map[string][]string{"a": {"a"}, "all": nil} {
-		m, nodes := busyMarket(t, others...)
-		_, g := groupOfType("batch")
-		g.avoided = []string{"broken"}
-		setShortlist(g.group, &nomad.Shortlist{Hosts: []string{"a"}, Avoided: g.avoided})
-		testkit.Must(m.reconsider(g, nodes))
-		if got := placeable(g); got != want {
-			t.Errorf("got %q, want %q", got, want)
+func TestR4_AWaitingJobReturnsToAnAvoidedHost(t *testing.T) {
+	for name, c := range map[string]struct {
+		others               []string
+		failedAgo            time.Duration
+		isRun, hasConstraint bool
+		want                 string
+	}{
+		"another host is busy":      {others: []string{"a"}, want: "a"},
+		"the other host is gone":    {want: "all"},
+		"the fault may have passed": {others: []string{"a"}, failedAgo: nomadstate.SpoiledFor, want: "all"},
+		"an attached run":           {isRun: true, hasConstraint: true, want: "all"},
+		"the customer's constraint": {others: []string{"a"}, failedAgo: time.Hour, hasConstraint: true, want: "a"},
+	} {
+		m, nodes := busyMarket(t, c.others...)
+		job, g := groupOfType("batch")
+		event := &api.TaskEvent{Type: api.TaskDriverFailure, DisplayMessage: "no"}
+		job.allocs = []*api.AllocationListStub{{ClientStatus: api.AllocClientStatusFailed, ModifyTime: time.Now().Add(-c.failedAgo).UnixNano(),
+			TaskStates: map[string]*api.TaskState{"t": {Events: []*api.TaskEvent{event}}}}}
+		if c.hasConstraint {
+			g.group.Constrain(nomad.AvoidHost("broken"))
+		}
+		setShortlist(g.group, &nomad.Shortlist{Hosts: []string{"a"}, Avoided: []string{"broken"}})
+		g.isRun, g.avoided = c.isRun, nomad.AvoidedHosts(g.group)
+		changed := testkit.Must(m.reconsider(job, g, nodes))
+		returns := c.want == "all"
+		if got := placeable(g); got != c.want || changed != returns || returns && len(nomad.AvoidedHosts(g.group)) > 0 {
+			t.Errorf("%s: got %q without %q, changed %v", name, got, nomad.AvoidedHosts(g.group), changed)
 		}
 	}
 }

@@ -43,7 +43,7 @@ type backoff struct {
 	wait time.Duration
 	next time.Time
 
-	spoiled uint64 // the create index of the customer's newest spoiled start at the last look
+	spoiled int // how many hosts and images had failed the customer at the last look
 }
 
 // Run renews shortlists until ctx ends.
@@ -73,10 +73,7 @@ func (s *Steering) Run(ctx context.Context) {
 }
 
 func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err error) {
-	spoiled := map[string]uint64{} // by namespace
-	for _, a := range s.Market.state.Spoiled(api.AllNamespacesNamespace) {
-		spoiled[a.Namespace] = max(spoiled[a.Namespace], a.CreateIndex)
-	}
+	spoiled, retriedAt := s.countSpoiled(), time.Now()
 	still := map[string]*backoff{}
 	for _, eval := range evals {
 		b := s.blocked[eval.ID]
@@ -84,10 +81,11 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 			b = &backoff{}
 		}
 		still[eval.ID] = b
-		if time.Now().Before(b.next) && b.spoiled >= spoiled[eval.Namespace] {
+		hasNews := spoiled[eval.Namespace] > b.spoiled
+		b.spoiled = spoiled[eval.Namespace]
+		if time.Now().Before(b.next) && !hasNews {
 			continue
 		}
-		b.spoiled = spoiled[eval.Namespace]
 		b.wait = min(max(2*b.wait, roundEvery), waitMax)
 		b.next = time.Now().Add(b.wait)
 		err = errors.Join(err, s.Market.renew(ctx, nomad.JobID{Namespace: eval.Namespace, ID: eval.JobID}, func(job *storedJob, g *groupState, nodes []*nomad.Node) (bool, error) {
@@ -98,16 +96,32 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 			if g.isBatch && slices.ContainsFunc(job.allocs, isNewer) { // it was placed meanwhile, and may have ended
 				return false, nil
 			}
-			changed, err := s.Market.reconsider(g, nodes)
+			changed, err := s.Market.reconsider(job, g, nodes)
 			if changed || err != nil {
 				return changed, err
 			}
 			return s.Market.unblock(g, nodes)
 		}))
-		err = errors.Join(err, s.retry(ctx)) // a run's failed start can't wait for a long queue
+		if time.Since(retriedAt) >= roundEvery { // a run's failed start can't wait for a long queue
+			err = errors.Join(err, s.retry(ctx))
+			retriedAt = time.Now()
+		}
 	}
 	s.blocked = still
 	return err
+}
+
+// countSpoiled counts each namespace's pairs of a host and an image that has failed there. Only a new pair is news for waiting jobs.
+func (s *Steering) countSpoiled() map[string]int {
+	counts, seen := map[string]int{}, map[[3]string]bool{}
+	for _, a := range s.Market.state.Spoiled(api.AllNamespacesNamespace) {
+		pair := [3]string{a.Namespace, a.NodeID, a.StartFailure.Images}
+		if !seen[pair] {
+			seen[pair] = true
+			counts[a.Namespace]++
+		}
+	}
+	return counts
 }
 
 func (s *Steering) retry(ctx context.Context) (err error) {

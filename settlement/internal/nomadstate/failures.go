@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// spoiledFor is how long a failed start keeps its customer's work off the host.
-	spoiledFor = 5 * time.Minute
+	// SpoiledFor is how long a failed start keeps its customer's work off the host.
+	SpoiledFor = 5 * time.Minute
 	// crashesWithin is the time within which two crashed cards are their job's doing.
 	crashesWithin = time.Hour
 )
@@ -49,7 +49,7 @@ func (m *Mirror) Spoiled(namespace string) (spoiled []*Allocation) {
 	defer m.mu.RUnlock()
 	for _, a := range m.store.failedStarts {
 		isAsked := namespace == a.Namespace || namespace == api.AllNamespacesNamespace
-		if isAsked && a.StartFailure.Code.Fault().MayBeHosts() && time.Since(a.StartFailure.At) < spoiledFor && !m.store.hasRecovered(a) {
+		if isAsked && a.StartFailure.Code.Fault().MayBeHosts() && time.Since(a.StartFailure.At) < SpoiledFor && !m.store.hasRecovered(a) {
 			spoiled = append(spoiled, a)
 		}
 	}
@@ -86,7 +86,7 @@ func (a *Allocation) readCardFailures(stub *api.AllocationListStub) {
 	}
 }
 
-// CardKiller is a job under which cards have crashed on two hosts within an hour.
+// CardKiller is a job under which a second card has crashed within an hour.
 type CardKiller struct {
 	Job  nomad.JobID // the parent of a periodic or dispatched job
 	Last *Allocation // with the newest crash
@@ -105,19 +105,40 @@ func (m *Mirror) CardKillers(namespace string) (killers []CardKiller) {
 		crashes[job] = append(crashes[job], a)
 	}
 	for job, allocs := range crashes {
-		last := slices.MaxFunc(allocs, func(a, b *Allocation) int { return a.CardCrash.Compare(b.CardCrash) })
+		last := slices.MaxFunc(allocs, func(a, b *Allocation) int { return cmp.Or(a.CardCrash.Compare(b.CardCrash), cmp.Compare(a.ID, b.ID)) })
+		recent := slices.DeleteFunc(allocs, func(a *Allocation) bool { return last.CardCrash.Sub(a.CardCrash) > crashesWithin })
+		// Cards of one host that crash together have one cause.
+		isEarlier := func(a *Allocation) bool {
+			return a != last && (a.NodeID != last.NodeID || a.CardCrash.Before(last.CreateTime))
+		}
+		if !slices.ContainsFunc(recent, isEarlier) || m.store.blamesOneSupplier(last.Job(), recent) {
+			continue
+		}
 		hosts := map[string]bool{}
-		for _, a := range allocs {
-			if host := m.store.attribute(a.NodeID, nomad.HostAttribute); host != "" && last.CardCrash.Sub(a.CardCrash) <= crashesWithin {
-				hosts[host] = true
-			}
+		for _, a := range recent {
+			hosts[m.store.attribute(a.NodeID, nomad.HostAttribute)] = true
 		}
-		if len(hosts) > 1 {
-			why := "GPUs crashed under its tasks on " + strings.Join(slices.Sorted(maps.Keys(hosts)), " and ") + " within an hour"
-			killers = append(killers, CardKiller{Job: job, Last: last, Why: why})
-		}
+		delete(hosts, "") // its node is purged
+		why := "GPUs crashed under its tasks twice within an hour, on " + cmp.Or(strings.Join(slices.Sorted(maps.Keys(hosts)), " and "), "lost hosts")
+		killers = append(killers, CardKiller{Job: job, Last: last, Why: why})
 	}
 	return killers
+}
+
+// blamesOneSupplier reports whether all crashes are one supplier's, while the job runs at another. That supplier could
+// otherwise stop any app of which it has a task.
+func (s *store) blamesOneSupplier(job nomad.JobID, crashes []*Allocation) bool {
+	supplierOf := func(a *Allocation) string { return s.attribute(a.NodeID, "driver.joule.supplier") }
+	isElsewhere := func(a *Allocation) bool { return supplierOf(a) != supplierOf(crashes[0]) }
+	if slices.ContainsFunc(crashes, isElsewhere) {
+		return false
+	}
+	for _, a := range s.ofJob[job] {
+		if a.Started && a.HoldsRoom() && isElsewhere(a) {
+			return true
+		}
+	}
+	return false
 }
 
 // StoppedCardKillers returns the CardKillers whose jobs are stopped.

@@ -18,7 +18,7 @@ type story struct{ *Mirror }
 func newStory() story {
 	s := story{&Mirror{store: newStore()}}
 	for _, host := range []string{"a", "b"} {
-		s.store.indexNode(&api.NodeListStub{ID: host, Drivers: map[string]*api.DriverInfo{"joule": {Attributes: map[string]string{nomad.HostAttribute: host}}}})
+		s.store.indexNode(&api.NodeListStub{ID: host, Drivers: map[string]*api.DriverInfo{"joule": {Attributes: map[string]string{nomad.HostAttribute: host, "driver.joule.supplier": host}}}})
 	}
 	return s
 }
@@ -33,7 +33,7 @@ func (s story) add(job nomad.JobID, host string, cards int, kind string, code st
 	n := len(s.store.byID)
 	a := allocationOf(&allocationJSON{
 		AllocationListStub: api.AllocationListStub{ID: fmt.Sprint(n), Namespace: job.Namespace, JobID: job.ID, NodeID: host, CreateIndex: uint64(n),
-			ModifyTime: now.UnixNano(), DesiredStatus: "run", ClientStatus: "failed", TaskStates: map[string]*api.TaskState{"t": state}},
+			CreateTime: now.UnixNano(), ModifyTime: now.UnixNano(), DesiredStatus: "run", ClientStatus: "failed", TaskStates: map[string]*api.TaskState{"t": state}},
 		AllocatedResources: Resources{Tasks: map[string]api.AllocatedTaskResources{"t": {Devices: make([]*api.AllocatedDeviceResource, cards)}}},
 	})
 	s.store.indexAllocation(a)
@@ -73,7 +73,7 @@ func TestH3_ASpoiledStartIsForgotten(t *testing.T) {
 		s.add(acmes, "a", 0, api.TaskStarted, "")
 		want("after the customer's own", 0)
 		s.add(acmes, "a", 0, api.TaskDriverFailure, startcode.Other)
-		<-time.After(spoiledFor)
+		<-time.After(SpoiledFor)
 		want("after some minutes", 0)
 	})
 }
@@ -102,6 +102,7 @@ func TestWhichJobsKillCards(t *testing.T) {
 		"two hosts":             {[2]string{"j", "j"}, "b", 59 * time.Minute, startcode.GPUCrashed, 1, 1},
 		"two runs of a cron":    {[2]string{"j/periodic-1", "j/periodic-2"}, "b", 0, startcode.GPUCrashed, 1, 1},
 		"two jobs":              {[2]string{"j", "k"}, "b", 0, startcode.GPUCrashed, 1, 0},
+		"one host, in turn":     {[2]string{"j", "j"}, "a", time.Minute, startcode.GPUCrashed, 1, 1},
 		"one host":              {[2]string{"j", "j"}, "a", 0, startcode.GPUCrashed, 1, 0},
 		"over an hour apart":    {[2]string{"j", "j"}, "b", 61 * time.Minute, startcode.GPUCrashed, 1, 0},
 		"a card that vanishes":  {[2]string{"j", "j"}, "b", 0, startcode.GPULost, 1, 0},
@@ -133,4 +134,21 @@ func TestAJobCanKillCardsBeforeItIsReady(t *testing.T) {
 	if got := s.CardKillers("acme"); len(got) != 1 {
 		t.Errorf("got %v, want one job", got)
 	}
+}
+
+func TestOneSupplierCannotStopAJobThatRunsElsewhere(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		s := newStory()
+		s.add(acmes, "b", 1, api.TaskStarted, "").ClientStatus = api.AllocClientStatusRunning
+		for _, c := range []struct {
+			host    string
+			killers int
+		}{{"a", 0}, {"a", 0}, {"a", 0}, {"b", 1}} {
+			<-time.After(time.Minute)
+			s.add(acmes, c.host, 1, api.TaskTerminated, startcode.GPUCrashed)
+			if got := s.CardKillers("acme"); len(got) != c.killers {
+				t.Errorf("after a crash on %s: got %v", c.host, got)
+			}
+		}
+	})
 }

@@ -58,6 +58,18 @@ func (m *Mirror) HostOf(node string) (host, supplier string) {
 	return m.store.attribute(node, nomad.HostAttribute), m.store.attribute(node, "driver.joule.supplier")
 }
 
+// IsCutOff reports whether an allocation's node is set aside, or is purged and Nomad has yet to notice.
+func (m *Mirror) IsCutOff(allocID string) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	a := m.store.byID[allocID]
+	if a == nil {
+		return false
+	}
+	node := m.store.nodes[a.NodeID]
+	return node == nil || len(nomad.AsidesOf([]*api.NodeListStub{node})) > 0
+}
+
 // HoldingRoom returns the allocations that take room on nodes, in one namespace or with "*" in all.
 func (m *Mirror) HoldingRoom(namespace string) []*Allocation {
 	m.mu.RLock()

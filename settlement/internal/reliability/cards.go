@@ -57,7 +57,7 @@ func (c *Cards) stop(ctx context.Context, killer nomadstate.CardKiller) error {
 	for _, id := range slices.Compact([]nomad.JobID{killer.Job, killer.Last.Job()}) {
 		job := c.State.Job(id)
 		spec, err := c.State.Spec(ctx, job)
-		if err == nil && job != nil && !spec.IsRun {
+		if err == nil && job != nil && (!spec.IsRun || job.Type != api.JobTypeBatch) {
 			err = c.Stop(ctx, id, killer.Why)
 		}
 		if err != nil {

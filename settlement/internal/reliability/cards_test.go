@@ -54,7 +54,7 @@ func TestAJobThatCrashesCardsIsStoppedOnce(t *testing.T) {
 		ago  time.Duration
 		want []string
 	}{
-		"a batch job":           {batchJob(0, "x"), 0, []string{"0: GPUs crashed under its tasks on h0 and h1 within an hour"}},
+		"a batch job":           {batchJob(0, "x"), 0, []string{"0: GPUs crashed under its tasks twice within an hour, on h0 and h1"}},
 		"a run":                 {batchJob(0, "x").SetMeta(nomad.RunMeta, "id"), 0, nil},
 		"under the last leader": {batchJob(0, "x"), crashNews, nil},
 	} {

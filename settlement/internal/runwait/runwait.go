@@ -6,6 +6,7 @@
 package runwait
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -86,7 +87,8 @@ type wait struct {
 	mu       sync.Mutex
 	used     time.Duration   // of the limit
 	last     time.Time       // when the host was last found unreachable
-	replaced map[string]bool // the services' allocations, in this outage
+	replaced map[string]bool // the allocations that were stopped in this outage
+	isUnpaid bool            // its runs' leases have their deadlines, in this outage
 }
 
 // count adds an outage up to now. Outages add up, so that a host can't keep a run by returning for a moment now and then.
@@ -99,7 +101,7 @@ func (w *wait) count(silent time.Duration) (isNew bool) {
 	}
 	connected := passed - silent
 	w.used = max(w.used-connected/earnBack, 0) + silent
-	w.replaced = map[string]bool{}
+	w.replaced, w.isUnpaid = map[string]bool{}, false
 	return true
 }
 
@@ -108,6 +110,7 @@ type host struct {
 	nomad.Node
 	id             ledger.HostID
 	runs, services []*nomadstate.Allocation
+	unstarted      []*nomadstate.Allocation // of batch jobs; they have no work to lose
 }
 
 // Evict purges a host's node, or returns ErrWaiting. The caller then asks again while the host stays unreachable.
@@ -143,13 +146,25 @@ func (w *Waiter) purge(ctx context.Context, h *host) (nodes int, _ error) {
 	return 1, nil
 }
 
-// Readmit also ends the drain of a node whose runs have waited.
-func (w *Waiter) Readmit(ctx context.Context, node string) error {
-	_, err := w.API.Nodes().UpdateDrainOpts(node, &api.DrainOptions{}, (&api.WriteOptions{}).WithContext(ctx))
+// Readmit also ends the drain of a node whose runs have waited. Nomad keeps a drain's metadata until it is replaced, and
+// the mark in it would make a later decision of the operator's look like ours.
+func (w *Waiter) Readmit(ctx context.Context, id string) error {
+	node, _, err := w.API.Nodes().Info(id, query(ctx, ""))
 	if err != nil {
-		return fmt.Errorf("end the drain of node %s: %w", node, err)
+		return fmt.Errorf("read node %s: %w", id, err)
 	}
-	return w.Nodes.Readmit(ctx, node)
+	drain := &api.DrainOptions{Meta: map[string]string{"message": "joule's servers hear this host again"}}
+	isOperators := node.DrainStrategy != nil && node.DrainStrategy.Deadline > 0 // ours have no deadline in the future
+	if isOperators {
+		drain.DrainSpec = &node.DrainStrategy.DrainSpec
+	}
+	if _, err := w.API.Nodes().UpdateDrainOpts(id, drain, (&api.WriteOptions{}).WithContext(ctx)); err != nil {
+		return fmt.Errorf("end the drain of node %s: %w", id, err)
+	}
+	if isOperators {
+		return nil
+	}
+	return w.Nodes.Readmit(ctx, id)
 }
 
 // describe returns nil for a host without a node. It does so for a directly connected host too, whose client may learn
@@ -168,8 +183,11 @@ func (w *Waiter) describe(name string) (*host, error) {
 			case job == nil, a.NodeID != h.ID, !a.HoldsRoom():
 			case job.Type == api.JobTypeService:
 				h.services = append(h.services, a)
-			case job.Type == api.JobTypeBatch && a.Started && !a.Stopping():
+			case job.Type != api.JobTypeBatch, a.Stopping():
+			case a.Started:
 				h.runs = append(h.runs, a)
+			default:
+				h.unstarted = append(h.unstarted, a)
 			}
 		}
 	}
@@ -214,25 +232,22 @@ func (w *Waiter) spare(ctx context.Context, h *host) error {
 		return nil
 	}
 	isNew := state.count(silent)
-	if state.used >= w.Limit {
+	if state.used >= w.Limit || !w.isWorthWaiting(ctx, h, silent) {
 		return nil
-	}
-	isWorthIt, err := w.isWorthWaiting(ctx, h, silent)
-	if !isWorthIt {
-		return err
 	}
 	if isNew {
 		w.Log.WarnContext(ctx, "a host is unreachable: its runs wait for it, and Nomad replaces its services", "host", h.Host, "runs", len(h.runs))
 	}
-	err = w.vacate(ctx, h, state)
+	err := w.vacate(ctx, h, state)
 	if answer, ok := errors.AsType[api.UnexpectedResponseError](err); ok && answer.StatusCode() == http.StatusForbidden {
 		w.Log.WarnContext(ctx, `runs can't wait beside services, since the servers' Nomad token lacks "alloc-lifecycle"`, "host", h.Host)
 		return nil
 	}
-	if err != nil {
-		return err
+	if err == nil && h.Aside && !state.isUnpaid {
+		err = w.endPay(ctx, h)
+		state.isUnpaid = err == nil
 	}
-	return ErrWaiting
+	return cmp.Or(err, ErrWaiting)
 }
 
 // canReplaceServices reports whether replacements start without a purge. They wait for the end of their predecessors,
@@ -243,23 +258,23 @@ func (w *Waiter) canReplaceServices(h *host) bool {
 }
 
 // isWorthWaiting reports whether one of the runs would lose more time than it has waited, or has nowhere to go.
-func (w *Waiter) isWorthWaiting(ctx context.Context, h *host, silent time.Duration) (bool, error) {
+func (w *Waiter) isWorthWaiting(ctx context.Context, h *host, silent time.Duration) bool {
 	for _, run := range h.runs {
 		worked := time.Since(run.CreateTime) - silent
 		if worked > silent {
-			return true, nil
+			return true
 		}
 	}
 	for _, run := range h.runs {
 		fits, err := w.fitsElsewhere(ctx, run)
 		if err != nil {
-			return false, fmt.Errorf("look for room for job %s: %w", run.JobID, err)
+			w.Log.WarnContext(ctx, "can't tell whether a run fits on another host, so it waits", "job", run.JobID, "error", err)
 		}
 		if !fits {
-			return true, nil
+			return true
 		}
 	}
-	return false, nil
+	return false
 }
 
 func (w *Waiter) fitsElsewhere(ctx context.Context, run *nomadstate.Allocation) (bool, error) {
@@ -279,8 +294,8 @@ func (w *Waiter) fitsElsewhere(ctx context.Context, run *nomadstate.Allocation) 
 	return slices.ContainsFunc(nodes, func(n *nomad.Node) bool { return n.ID != run.NodeID }), err
 }
 
-// vacate sets a node aside, and has Nomad replace its services. The drain alone would replace them one at a time, and
-// only while their groups are healthy.
+// vacate sets a node aside, and has Nomad replace its services and the runs that haven't started. The drain alone would
+// replace services one at a time, and only while their groups are healthy.
 func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
 	if h.Open {
 		drain := &api.DrainOptions{
@@ -292,8 +307,11 @@ func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
 		}
 		h.Aside = true
 	}
+	if !w.canReplaceServices(h) { // it has none
+		return nil
+	}
 	var errs []error
-	for _, a := range h.services {
+	for _, a := range slices.Concat(h.services, h.unstarted) {
 		if state.replaced[a.ID] {
 			continue
 		}
@@ -305,8 +323,8 @@ func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
 	return errors.Join(errs...)
 }
 
-// endPay gives the leases of runs that are given up a deadline of now, since their replacements are paid from now on.
-// If the purge fails, enforce.Orphans lifts the deadlines.
+// endPay gives the leases of a host's runs a deadline of now, since their further work is lost if they are given up.
+// If the host returns in time, enforce.Orphans lifts the deadlines, and the next records are paid in full.
 func (w *Waiter) endPay(ctx context.Context, h *host) error {
 	if len(h.runs) == 0 {
 		return nil
@@ -314,7 +332,7 @@ func (w *Waiter) endPay(ctx context.Context, h *host) error {
 	leases, err := w.openLeases(h.id)
 	errs := []error{err}
 	for _, lease := range leases {
-		if slices.ContainsFunc(h.runs, func(a *nomadstate.Allocation) bool { return a.ID == lease.Alloc }) {
+		if lease.Deadline == 0 && slices.ContainsFunc(h.runs, func(a *nomadstate.Allocation) bool { return a.ID == lease.Alloc }) {
 			_, err := w.Ledger.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.SetLeaseDeadline{Lease: lease.ID, Ms: 1}})
 			errs = append(errs, err) // the ledger refuses it only if the lease has ended
 		}

@@ -194,6 +194,7 @@ func TestR7_ServicesDoNotWait(t *testing.T) {
 		calls []string
 	}{
 		"beside a run":             {func(*world) {}, never, stopped},
+		"another hasn't started":   {func(w *world) { w.start("new", api.JobTypeBatch).Started = false }, never, append(stopped, "/v1/allocation/new/stop")},
 		"the run hasn't started":   {func(w *world) { w.allocs[0].Started = false }, lostAfter, nil},
 		"the run was stopped":      {func(w *world) { w.allocs[0].DesiredStatus = api.AllocDesiredStatusStop }, lostAfter, nil},
 		"no wait is configured":    {func(w *world) { w.waiter.Limit = 0 }, lostAfter, nil},
@@ -213,6 +214,18 @@ func TestR7_ServicesDoNotWait(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestR7_ServicesMoveThoughARunCannotBeRead(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.start("run", api.JobTypeBatch)
+		w.start("app", api.JobTypeService)
+		w.statuses["run"] = http.StatusInternalServerError
+		if got := w.outage(time.Minute); got != never || !slices.Contains(w.calls, "/v1/allocation/app/stop") {
+			t.Errorf("the node is purged after %v, with the calls %q", got, w.calls)
+		}
+	})
 }
 
 func TestR7_AFailedCallIsRepeated(t *testing.T) {
@@ -288,7 +301,7 @@ func TestR7_ADeadNomadClientHoldsNoRun(t *testing.T) {
 	})
 }
 
-func TestR7_ARunIsPaidUntilItIsGivenUp(t *testing.T) {
+func TestR7_AWaitIsNotPaidIfItsRunIsGivenUp(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
@@ -300,10 +313,12 @@ func TestR7_ARunIsPaidUntilItIsGivenUp(t *testing.T) {
 				t.Errorf("%s has the deadline %d, want %d", lease.Alloc, lease.Deadline, want)
 			}
 		}
+		want := time.Now().Add(lostAfter).UnixMilli() + 1
 		w.outage(time.Minute)
-		wantDeadline(1, 0)
+		wantDeadline(1, want)
+		w.elect()
 		w.askUntil(time.Hour)
-		wantDeadline(1, time.Now().UnixMilli()+1)
+		wantDeadline(1, want)
 		wantDeadline(2, 0) // rule U11 gives it one
 	})
 }

@@ -189,7 +189,7 @@ func (c *Controller) resizePool(ctx context.Context, p *pool, s *services.Servic
 		active = p.size.Active // without the temporary slots for handovers
 	}
 	p.size = p.trend.Size(now, &Pool{Policy: *s.Scaling, Active: active, Empty: len(members) == 0, Share: largestSupplierShare(members), Risk: c.failures.risk(members, p.replacementTime()),
-		gpuTasks: readyWithGPUs(members)}, d.Load)
+		gpuTasks: readyWithGPUs(members), isPinned: now.Sub(p.scale.pinnedAt) < refusedPause}, d.Load)
 	p.computed = true
 	c.applySlots(ctx, p, s, &row, members, d.Leases, now)
 	c.applyCount(ctx, p, s, members, now)

@@ -375,3 +375,33 @@ func TestS8_StandbysWithGPUsNeedSlots(t *testing.T) {
 		})
 	}
 }
+
+func TestS8_APausedDeploymentKeepsNoFreeCard(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		w := newWorld(t, nomad.Scaling{Max: 1, Standby: 1, Target: 10, Idle: 10 * time.Second}, 0)
+		w.gpus, w.refuses = 1, nomad.ErrBusy
+		w.run(1)
+		paidFor := func(seconds int) (paid int) {
+			for range seconds {
+				time.Sleep(time.Second)
+				paid += w.pass(1).paidAndHeld()[0]
+			}
+			return paid
+		}
+		paidFor(30)
+		if paid := paidFor(60); paid > 0 {
+			t.Errorf("within ten idle times, it pays for %d s", paid)
+		}
+		paidFor(60)
+		if paid := paidFor(600); paid < 540 {
+			t.Errorf("afterwards, it pays for %d of 600 s", paid)
+		}
+		w.mu.Lock()
+		w.refuses = nil
+		w.mu.Unlock()
+		paidFor(70)
+		if got := w.paidAndHeld(); got != [2]int{} {
+			t.Errorf("after the deployment, it pays for %d of %d tasks", got[0], got[1])
+		}
+	})
+}

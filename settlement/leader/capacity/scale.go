@@ -33,6 +33,8 @@ type countState struct {
 	fewer   int          // how many tasks Nomad will stop once they hold no slot
 	members int          // at the last reconciliation
 	want    int
+
+	pinnedAt time.Time // when a deployment last kept Nomad from changing the count
 }
 
 // toBeStopped returns the members that Nomad will stop when the count is lowered.
@@ -100,6 +102,9 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 		defer c.mu.Unlock()
 		k.busy, k.group, k.fewer = false, g, fewer
 		p.scaleError = ""
+		if errors.Is(err, nomad.ErrBusy) {
+			k.pinnedAt = now
+		}
 		switch {
 		case errors.Is(err, nomad.ErrMayNotScale):
 			k.due, p.scaleError = time.Now().Add(refusedPause), err.Error()

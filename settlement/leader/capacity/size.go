@@ -34,7 +34,8 @@ type Pool struct {
 	Share  int  // the most slots that one supplier's hosts hold
 	Risk   Risk
 
-	gpuTasks int // ready tasks with GPUs; the others pay overtime
+	gpuTasks int  // ready tasks with GPUs; the others pay overtime
+	isPinned bool // a deployment has just kept Nomad from changing its count
 }
 
 // Size is what a pool should have.
@@ -126,6 +127,9 @@ func (t *Trend) Size(now time.Time, p *Pool, load Load) Size {
 // be free. It goes by the tasks that the pool has, because a paused deployment keeps its count from falling.
 func (s *Size) payForGPUs(p *Pool) {
 	least := min(p.gpuTasks/2, p.Policy.Max)
+	if s.Count == 0 && p.gpuTasks == 1 && p.isPinned { // its time as a standby is over
+		least = 1
+	}
 	if s.Active >= least {
 		return
 	}

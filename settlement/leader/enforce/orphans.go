@@ -49,6 +49,9 @@ type Orphans struct {
 	Nomad  Wants
 	Heard  func(host uint32) (silent time.Duration, ever bool)
 	Log    *slog.Logger
+
+	// IsCutOff reports whether an allocation's node is set aside or purged. Package runwait gives such runs a deadline. It may be nil.
+	IsCutOff func(allocID string) bool
 }
 
 // orphan is an open lease whose allocation doesn't run.
@@ -150,12 +153,16 @@ func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, revived
 		for i := range part {
 			if !o.Mirror.Runs(part[i].Alloc) {
 				found = append(found, part[i])
-			} else if part[i].Deadline != 0 {
+			} else if part[i].Deadline != 0 && !o.waitsForHost(&part[i]) {
 				revived = append(revived, part[i].ID)
 			}
 		}
 	}
 	return found, revived, err
+}
+
+func (o *Orphans) waitsForHost(lease *ledger.Lease) bool {
+	return o.IsCutOff != nil && o.IsCutOff(lease.Alloc) && !o.isConnected(lease.Host)
 }
 
 func (o *Orphans) isConnected(host ledger.HostID) bool {

@@ -20,7 +20,7 @@ type orphanWorld struct {
 
 	runs, wanted, forgotten bool
 	successor, stutters     bool
-	hasOldServer            bool
+	hasOldServer, isCutOff  bool
 	slots                   uint16
 	hostBack, nomadBack     time.Duration
 	runsAgain               time.Duration // 0: never
@@ -92,7 +92,7 @@ func (w *orphanWorld) runForADay(t *testing.T) {
 	defer cancel()
 	var running sync.WaitGroup
 	running.Go(func() {
-		(&Orphans{Node: w, Mirror: w, Nomad: w, Heard: w.heard, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
+		(&Orphans{Node: w, Mirror: w, Nomad: w, Heard: w.heard, IsCutOff: func(string) bool { return w.isCutOff }, Log: slog.New(slog.DiscardHandler)}).Run(ctx)
 	})
 	running.Wait()
 }
@@ -149,6 +149,18 @@ func TestU11_AnUnreachableHostsLeaseGetsADeadline(t *testing.T) {
 					t.Errorf("the lease is paid for %s, want %s; it was closed after %s, want it open for its host's records", got, tc.want, w.closedAt)
 				}
 			})
+		})
+	}
+}
+
+func TestR7_AWaitingRunKeepsItsDeadlineUntilItsHostReturns(t *testing.T) {
+	for hostBack, isKept := range map[time.Duration]bool{2 * time.Hour: false, 48 * time.Hour: true} {
+		virtualtime.Test(t, func(t *testing.T) {
+			w := &orphanWorld{forgotten: true, runsAgain: time.Hour, isCutOff: true, hostBack: hostBack}
+			w.runForADay(t)
+			if lease, _ := w.ledger.Lease(1); (lease.Deadline != 0) != isKept {
+				t.Errorf("its host returns after %v: got the deadline %d", hostBack, lease.Deadline)
+			}
 		})
 	}
 }
