@@ -41,7 +41,7 @@ func TestSweepsOutliveABrokenHost(t *testing.T) {
 	}{
 		{"registry", "true", "true", `shaky ranks lower: .*connection refused`},
 		{"cache", "find " + cache + " -type d -exec chattr +i {} +", "find " + cache + " -type d -exec chattr -i {} +", `shaky fails to start tasks: [^\n]*not permitted`},
-		{"disk", "mount -o remount,size=$(df --output=used " + disk + " | tail -1 | tr -d ' ')k " + disk, "mount -o remount,size=1g " + disk, `shaky \([^\n]*is full`},
+		{"disk", "mount -o remount,size=$(df --output=used " + disk + " | tail -1 | tr -d ' ')k " + disk, "mount -o remount,size=1g " + disk, `shaky fails to start tasks: [^\n]*no space left`},
 		{"network", "touch no-network", "rm no-network", `shaky fails to start tasks: [^\n]*network`},
 		{"runc", "touch no-runc", "rm no-runc", `shaky is quarantined: `},
 	} {
@@ -160,7 +160,7 @@ func (m *brokenMarket) sh(t *testing.T, script string) {
 func (m *brokenMarket) await(t *testing.T, s *stranger, state string, want int) {
 	eventually(t, nomadWait, state+" runs", func() error {
 		if runs := s.types(0, "", "joule runs --limit 50"); strings.Count(runs, state) < want {
-			return fmt.Errorf("want %d, got\n%s", want, runs)
+			return fmt.Errorf("want %d, got\n%s\n%s", want, runs, m.operator(t, "status"))
 		}
 		return nil
 	})

@@ -285,5 +285,6 @@ func TestH8_ARunResumesOnAnotherCard(t *testing.T) {
 	second.add("xid " + task.GPU.Devices[0] + " 119")
 	c.soonSees(`"state": ?"failed"`, "runs", "train", "--output", "json")
 	c.awaitCardsForSale(second, 0, time.Minute)
-	c.awaitCardsForSale(first, 1, 2*time.Minute)
+	c.types(0, "", "retry", "train") // it waits until the first card has answered for a minute
+	awaitRun(first)
 }

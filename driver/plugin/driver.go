@@ -39,6 +39,7 @@ type Driver struct {
 	log    hclog.Logger
 	events nomadplugin.Events
 	told   notices
+	brake  startBrake
 
 	mu      sync.RWMutex
 	link    *link   // nil until SetConfig brings an agent's configuration
@@ -156,6 +157,9 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		return nil, &nomadplugin.StartError{Err: err, Recoverable: true}
 	case answered(err):
 		d.abandon(cfg.Id)
+		if refusal, ok := errors.AsType[*hostapi.Error](err); ok && refusal.StartCode == startcode.HostFailed {
+			d.brake.failed(d.ctx)
+		}
 		return nil, &nomadplugin.StartError{Err: withStartCode(err), Recoverable: false}
 	case err != nil:
 		// hostd may have the task all the same, and run it when it comes back.
@@ -166,6 +170,9 @@ func (d *Driver) StartTask(cfg *nomadpb.TaskConfig) (*nomadpb.TaskHandle, error)
 		code := cmp.Or(st.Exit.StartCode, startcode.Other)
 		if st.Exit.Unsuited {
 			code = startcode.Unsuited
+		}
+		if code.Fault().MayBeHosts() && st.Exit.Reason == "" {
+			d.brake.failed(d.ctx)
 		}
 		return nil, &nomadplugin.StartError{Err: startcode.Wrap(exitResult(st).Err, code), Recoverable: st.Exit.MayPass && st.Exit.Reason == ""}
 	}
