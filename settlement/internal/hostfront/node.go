@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/joulecloud/joule/settlement/internal/admission"
@@ -255,7 +256,22 @@ func (l *Link) rewriteNode(node object, wanted map[string]string) error {
 		driver["Healthy"], driver["HealthDescription"] = false, "the host is retired"
 	}
 	node["Drivers"] = object{driverName: driver}
+	attributes[usableAttribute] = usableParts(driver, resources)
 	return nil
+}
+
+// usableAttribute changes a node's computed class when its driver or a card fails or recovers. Nomad leaves health out of
+// that class, and never offers a waiting job a class that it has ruled out. The job would wait beside a repaired host.
+const usableAttribute = "joule.usable"
+
+func usableParts(driver, resources object) string {
+	healthyCards := []int{}
+	groups, _ := elements(resources["Devices"]) // rewriteNode has checked them
+	for _, group := range groups {
+		cards, _ := elements(group["Instances"])
+		healthyCards = append(healthyCards, len(slices.DeleteFunc(cards, func(card object) bool { return card["Healthy"] != true })))
+	}
+	return fmt.Sprintf("driver %t, cards %v", driver["Healthy"] == true, healthyCards)
 }
 
 // rewriteServers names hostd as the only server, since the client dials those that a reply lists.
