@@ -66,7 +66,7 @@ its_stories TestSilentHostIsReplaced TestPurgedHostReturns TestGPUsAreMeasured T
 	TestU9_HungHostIsPaidToItsLastCheckpoint TestDisconnectedClient TestR7_ARunOutlastsAnOutage
 
 suite cards 130 driver/{gpu,internal/gpuwatch,meter} driver/hostd/gpu*.go driver/plugin/deviceplugin.go internal/runjudge
-its_stories TestDemoCards TestH8_ARunResumesOnAnotherCard
+its_stories TestDemoCards TestH8_ARunResumesOnAnotherCard TestH8_AnAttachedRunKeepsItsLastGoodCheckpoint
 
 suite crashes 150 driver/{hostd,plugin,shim} driver/internal/{nomadguard,tasklogs}
 its_stories TestCrashTable

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -287,4 +288,34 @@ func TestH8_ARunResumesOnAnotherCard(t *testing.T) {
 	c.awaitCardsForSale(second, 0, time.Minute)
 	c.types(0, "", "retry", "train") // it waits until the first card has answered for a minute
 	awaitRun(first)
+}
+
+// The program notices the fault before a slow probe does, saves what it reads from the card, and fails.
+func TestH8_AnAttachedRunKeepsItsLastGoodCheckpoint(t *testing.T) {
+	besideOthers(t)
+	c, hosts := cardCluster(t, 1)
+	checkpoint := t.TempDir()
+	const program = `if [ -e /checkpoint/step ]; then exec grep -q good /checkpoint/step; fi
+		trap 'echo garbage >/checkpoint/step; exit 1' USR1; echo good >/checkpoint/step; sleep 600 & wait`
+	var attached sync.WaitGroup
+	defer attached.Wait()
+	attached.Go(func() {
+		run := c.command("run", "--gpu", "H100", "--memory", "32", "--timeout", "2m", "--checkpoint", checkpoint, "--checkpoint-every", "5s", c.image, "sh", "-c", program)
+		if _, err := outcomeIs(run, 0, "its GPU has failed"); err != nil {
+			t.Error(err)
+		}
+	})
+	eventually(t, time.Minute, "a checkpoint", func() error {
+		_, err := os.Stat(filepath.Join(checkpoint, "step"))
+		return err
+	})
+	for _, host := range hosts {
+		if task := host.running(t); task != nil {
+			host.add("slow nvmlDeviceGetHandleByUUID 3000")
+			host.add("lost " + task.GPU.Devices[0])
+			succeed(t, host.Hostd().Signal(t.Context(), task.ID, &hostapi.SignalRequest{Signal: "SIGUSR1"}))
+			return
+		}
+	}
+	t.Fatal("it runs nowhere")
 }

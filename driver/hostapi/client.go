@@ -73,6 +73,11 @@ func (c *Client) Signal(ctx context.Context, id string, req *SignalRequest) erro
 	return c.do(ctx, http.MethodPost, taskPath(id, "/signal"), req, nil)
 }
 
+// CheckGPUs fails with ErrRefused if the task's files may come from a dead card.
+func (c *Client) CheckGPUs(ctx context.Context, id string) error {
+	return c.do(ctx, http.MethodPost, taskPath(id, "/check-gpus"), nil, nil)
+}
+
 // Freeze makes the task stand by.
 func (c *Client) Freeze(ctx context.Context, id string) (*TaskStatus, error) {
 	var st TaskStatus

@@ -8,6 +8,7 @@
 //	GET    /v1/tasks/{id}/wait       → TaskStatus once State is "exited" (long poll); ?told=N: or once it has more than N Notices
 //	POST   /v1/tasks/{id}/stop       StopRequest → TaskStatus (exited)
 //	POST   /v1/tasks/{id}/signal     SignalRequest
+//	POST   /v1/tasks/{id}/check-gpus ErrRefused if the task's files may come from a dead card
 //	POST   /v1/tasks/{id}/freeze     → TaskStatus; from there the task stands by; idempotent
 //	POST   /v1/tasks/{id}/thaw       ThawRequest → TaskStatus; idempotent
 //	GET    /v1/tasks/{id}/stats      → Stats

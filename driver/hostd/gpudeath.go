@@ -10,6 +10,7 @@ import (
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/container"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/driver/standby"
 	"github.com/joulecloud/joule/driver/statefile"
@@ -77,17 +78,26 @@ func (t *task) onlyDelivers() bool {
 	return string(exit[:n]) == "0"
 }
 
-// mayStore reports whether the files of a run whose command has ended can be trusted. A program that fails on a dead
-// card may have saved what it read from that card.
+// mayStore reports whether a run's files can be trusted. A program that fails on a dead card may have saved what it read from that card.
 func (t *task) mayStore(ctx context.Context) bool {
 	track := t.gpu.Load()
 	if track == nil || t.onlyDelivers() {
 		return true
 	}
-	if !t.signalled.Load() { // a stopped task has no time to wait
+	req := t.record().Request
+	if hasMarker(&req, batchinit.EndedFile) && !t.signalled.Load() { // a stopped task has no time to wait
 		track.awaitVerdict(ctx)
 	}
 	return t.noteCardFault() == ""
+}
+
+// checkGPUs is mayStore for the copies that an attached `joule run` makes.
+func (d *daemon) checkGPUs(ctx context.Context, id string) error {
+	t, err := d.task(id)
+	if err != nil || t.mayStore(ctx) {
+		return err
+	}
+	return apiError(hostapi.ErrRefused, "the task's files aren't copied, because its GPU has failed")
 }
 
 // awaitVerdictOnCrash reads the cards of a task that has crashed. A program usually notices a card's death before the next poll does.

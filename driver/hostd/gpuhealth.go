@@ -29,11 +29,16 @@ func (g *gpus) death(uuids []string) string {
 	for _, uuid := range uuids {
 		device, _ := g.stateOf(uuid)
 		if found := g.verdict(&device); found.Verdict == gpuwatch.Dead {
-			cause, _, _ := strings.Cut(found.Why, ": ") // the rest is advice for the supplier
-			return startcode.Wrap(errors.New("stopped: "+aboutGPU(&device, cause)), found.Code).Error()
+			return startcode.Wrap(errors.New("stopped: "+forCustomer(&device, found)), found.Code).Error()
 		}
 	}
 	return ""
+}
+
+// forCustomer describes a dead or occupied card without the advice for its supplier.
+func forCustomer(d *gpu.Device, found gpuwatch.Finding) string {
+	cause, _, _ := strings.Cut(found.Why, ": ")
+	return aboutGPU(d, cause)
 }
 
 // unfitError refuses a card because of its verdict. Nomad learns of that a few seconds later, and then assigns other cards.
@@ -49,6 +54,9 @@ func (g *gpus) refuseWithheld(d *gpu.Device) error {
 		return nil
 	case g.excluded(d):
 		return errors.New(why)
+	}
+	if found := g.verdict(d); found.Verdict != gpuwatch.Doubtful {
+		return unfitError(forCustomer(d, found))
 	}
 	return unfitError(why)
 }

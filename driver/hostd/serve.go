@@ -164,6 +164,7 @@ func (d *daemon) handler() http.Handler {
 		}
 		return struct{}{}, d.signalTask(r.PathValue("id"), req)
 	})
+	handle("POST /v1/tasks/{id}/check-gpus", func(r *http.Request) (any, error) { return struct{}{}, d.checkGPUs(r.Context(), r.PathValue("id")) })
 	handle("POST /v1/tasks/{id}/freeze", func(r *http.Request) (any, error) { return d.freezeTask(r.Context(), r.PathValue("id")) })
 	handle("POST /v1/tasks/{id}/thaw", func(r *http.Request) (any, error) {
 		req, err := decode[hostapi.ThawRequest](r)

@@ -11,11 +11,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/oci"
 )
 
 const (
+	// checkGPUsTimeout outlasts hostd's wait for a slow probe.
+	checkGPUsTimeout = time.Minute
 	// execLinger is for what a command's leftover children still hold open after
 	// its end, and for a runtime to return after its command was killed.
 	execLinger = 500 * time.Millisecond
@@ -117,6 +120,12 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 	if st.Runtime == "" || st.ContainerID == "" {
 		return nil, fmt.Errorf("exec in task %q: it runs without a container, or hostd does not say how to reach its container", taskName(id))
 	}
+	if st.GPU != nil && copiesFiles(command) {
+		err := d.ask(checkGPUsTimeout, func(ctx context.Context, c *hostapi.Client) error { return c.CheckGPUs(ctx, id) })
+		if isCode(err, hostapi.ErrRefused) { // an older hostd doesn't know the request
+			return nil, err
+		}
+	}
 	tmp, err := os.MkdirTemp("", "joule-exec-")
 	if err != nil {
 		return nil, fmt.Errorf("exec in task %q: %w", taskName(id), err)
@@ -132,6 +141,11 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 	x.cmd.Env = []string{"PATH=" + defaultPath}
 	x.cmd.WaitDelay = execLinger
 	return x, nil
+}
+
+// copiesFiles reports whether a command is `joule run` fetching a checkpoint or results.
+func copiesFiles(command []string) bool {
+	return len(command) > 2 && command[0] == batchinit.Program && (command[2] == batchinit.Save || command[2] == batchinit.Get)
 }
 
 // start starts the runtime. When it can't, nothing is left of the command.

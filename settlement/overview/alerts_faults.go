@@ -86,6 +86,6 @@ func (o *Overview) cardAlerts(a *alerts, c ledger.Customer) {
 	}
 	for _, killer := range o.src.CardKillers(c.Namespace) {
 		a.add("job_crashes_gpus", warning, &joulev1.Target{Kind: "job", Customer: c.Name, Name: killer.Job.ID},
-			phrase(killer.Job.ID)+" was stopped: "+killer.Why+".", "Its program may be the cause. Check its output, then deploy or submit it again.")
+			phrase(killer.Job.ID)+" was stopped: "+killer.Why+".", "Its program may be the cause. Check its output, then deploy it again, or use `joule retry` for a run.")
 	}
 }

@@ -87,7 +87,7 @@ func (o *Overview) silenceAlerts(ctx context.Context, a *alerts) (summary string
 	}
 	fleetAlert(a, &all, faulty)
 	if len(silent) > 0 {
-		severity, advice := warning, "Tasks move to other hosts automatically. `joule host list` shows each host's supplier and when it was last seen."
+		severity, advice := warning, "Services move to other hosts at once, and runs after a wait for their host. `joule host list` shows each host's supplier and when it was last seen."
 		if 2*len(silent) > all.hosts {
 			severity, advice = critical, "When most hosts are offline, check the servers' own network and certificates first. `joule doctor` on a host shows what it can't reach."
 		}

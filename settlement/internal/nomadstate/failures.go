@@ -31,15 +31,14 @@ func ImagesOf(job *api.Job) (images string) {
 	return images
 }
 
-// imagesAtFailure returns the images that an allocation's job had when its failure was first seen. The customer may fix them later.
-func (s *store) imagesAtFailure(a *Allocation) string {
+// keepFirstSight gives a failed start the time and the images that it had when it was first seen. The customer may fix the images
+// later, and a host that reconnects reports its failures again.
+func (s *store) keepFirstSight(a *Allocation) {
 	if known := s.failedStarts[a.ID]; known != nil {
-		return known.StartFailure.Images
+		a.StartFailure.At, a.StartFailure.Images = known.StartFailure.At, known.StartFailure.Images
+	} else if job := s.jobs[a.Namespace][a.JobID]; job != nil && job.spec != nil {
+		a.StartFailure.Images = job.spec.Images
 	}
-	if job := s.jobs[a.Namespace][a.JobID]; job != nil && job.spec != nil {
-		return job.spec.Images
-	}
-	return ""
 }
 
 // Spoiled returns the recent failed starts that may be their hosts' fault, in one namespace or with "*" in all.

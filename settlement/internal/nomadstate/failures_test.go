@@ -78,15 +78,16 @@ func TestH3_ASpoiledStartIsForgotten(t *testing.T) {
 	})
 }
 
-func TestAFixedImageDoesNotInheritAFailure(t *testing.T) {
+func TestAFailureKeepsItsFirstImagesAndTime(t *testing.T) {
 	s := newStory()
 	s.store.putJob(&Job{JobID: acmes, spec: &Spec{Images: "typo"}})
 	failed := *s.add(acmes, "a", 0, api.TaskDriverFailure, startcode.Other)
 	s.store.putJob(&Job{JobID: acmes, spec: &Spec{Images: "fixed"}})
-	failed.StartFailure = &StartFailure{Code: startcode.Other, At: time.Now()}
+	first := failed.StartFailure.At
+	failed.StartFailure = &StartFailure{Code: startcode.Other, At: first.Add(time.Minute)}
 	s.store.indexAllocation(&failed)
-	if got := s.Spoiled("acme")[0].StartFailure.Images; got != "typo" {
-		t.Errorf("got %q", got)
+	if got := s.Spoiled("acme")[0].StartFailure; got.Images != "typo" || !got.At.Equal(first) {
+		t.Errorf("got %+v", got)
 	}
 }
 

@@ -166,7 +166,7 @@ func (s *store) indexAllocation(a *Allocation) {
 		s.cardCrashes.put(a.Namespace, a.ID, a)
 	}
 	if a.StartFailure != nil {
-		a.StartFailure.Images = s.imagesAtFailure(a)
+		s.keepFirstSight(a)
 		s.failedStarts[a.ID] = a
 	} else {
 		delete(s.failedStarts, a.ID)
