@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,8 +37,8 @@ func (t *task) finish(p container.Proc) {
 		t.log.Error("end of the task can't be metered", "error", err)
 	}
 	hasFailed := end.Exit.Code != 0 || end.Exit.Signal != 0 || end.Exit.Error != ""
-	if hasFailed && end.Exit.Reason == "" {
-		end.Exit.Reason = t.noteCardFault()
+	if hasFailed && t.record().StopReason == "" { // the kill for a dead card may have come after the command's own failure
+		end.Exit.Reason = cmp.Or(t.noteCardFault(), end.Exit.Reason)
 	}
 	err = t.putFinal()
 	if !told {

@@ -1,6 +1,7 @@
 package hostd
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -194,6 +195,24 @@ func TestH8_ResultsAreDeliveredWithoutTheCard(t *testing.T) {
 	r.records(req, len(lease.Accepted)+5)
 	p.end(0, 0)
 	r.endsWith(req, "")
+}
+
+// hostd's kill comes too late, and must not make the failure look like the command's own.
+func TestH8_ARunThatFailsBeforeItsKillIsTheHosts(t *testing.T) {
+	r := newCardRig(t)
+	req := gpuRequest(1, "GPU-a")
+	req.Init, req.LocalDir = true, t.TempDir()
+	req.Env = map[string]string{batchinit.ConfigVariable: string(testkit.Must(json.Marshal(batchinit.Config{ClientAfter06: true})))}
+	_, p := r.run(req)
+	p.ignoreKills()
+	testkit.NoError(t, os.WriteFile(filepath.Join(req.LocalDir, batchinit.EndedFile), []byte("1"), 0o600))
+	r.says("lost GPU-a")
+	r.await("the kill", func() bool {
+		stored, _ := os.ReadFile(filepath.Join(r.cfg.DataDir, tasksDir, hostapi.ContainerID(req.ID), taskFile))
+		return strings.Contains(string(stored), "ended_first")
+	})
+	p.end(1, 0)
+	r.endsWith(req, startcode.GPULost)
 }
 
 func TestH8_NoOtherTaskOutlivesItsCard(t *testing.T) {
