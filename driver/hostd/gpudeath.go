@@ -84,8 +84,7 @@ func (t *task) mayStore(ctx context.Context) bool {
 	if track == nil || t.onlyDelivers() {
 		return true
 	}
-	req := t.record().Request
-	if hasMarker(&req, batchinit.EndedFile) && !t.signalled.Load() { // a stopped task has no time to wait
+	if !t.signalled.Load() { // a stopped task has no time to wait
 		track.awaitVerdict(ctx)
 	}
 	return t.noteCardFault() == ""

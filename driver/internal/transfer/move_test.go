@@ -122,10 +122,10 @@ func TestExitCodeVouchesOnlyForItsOwnAttempt(t *testing.T) {
 func TestH8_NothingIsStoredFromADeadCard(t *testing.T) {
 	inWorld(t, "dead", func(w *world) {
 		w.config = batchinit.Config{BucketOut: true, CheckpointEvery: time.Minute}
-		w.command = func() {
-			w.write("out/model", []byte("NaN"))
-			w.write("checkpoint/step", []byte("NaN"))
-		}
+		w.command = nil
+		w.write("out/model", []byte("NaN"))
+		time.AfterFunc(30*time.Second, func() { w.write("checkpoint/step", []byte("NaN")) })
+		time.AfterFunc(5*time.Minute, func() { w.ended.Store(true) })
 		run := w.hostd()
 		run.MayStore = func(context.Context) bool { return false }
 		run.Do(w.t.Context())

@@ -49,7 +49,7 @@ type Run struct {
 	Ended      func() bool // the command has ended
 	Stopping   func() bool // the task has got its stop signal
 	EndedFirst func() bool // its command had ended by then; it may be nil
-	// MayStore says whether the files that the command has left are fit to be stored. If not, hostd ends the task. It may be nil.
+	// MayStore says whether the command's files are fit to be stored. If not, hostd ends the task. It may be nil.
 	MayStore func(ctx context.Context) bool
 	// Request makes a request of the task's init.
 	Request func(ctx context.Context, verb, argument string, in io.Reader, out io.Writer) error
@@ -140,7 +140,7 @@ func (r *Run) do(ctx context.Context) error {
 	if err := r.awaitCommand(ctx); err != nil {
 		return err
 	}
-	if r.MayStore != nil && !r.MayStore(ctx) {
+	if !r.mayStore(ctx) {
 		return nil
 	}
 	if err := r.store(ctx); err != nil {
@@ -204,8 +204,13 @@ func (r *Run) awaitCommand(ctx context.Context) error {
 	return nil
 }
 
+func (r *Run) mayStore(ctx context.Context) bool { return r.MayStore == nil || r.MayStore(ctx) }
+
 // saveRunning saves a running command's files. It leaves a failure to the next time.
 func (r *Run) saveRunning(ctx context.Context) error {
+	if r.Config.CheckpointEvery+r.Config.VolumesEvery > 0 && !r.mayStore(ctx) {
+		return nil
+	}
 	var checkpointErr, volumesErr error
 	isWithVolumes := r.spansBuckets() && !r.hasOlderInit
 	if r.Config.CheckpointEvery > 0 && !isWithVolumes {

@@ -58,7 +58,7 @@ func (m *Mirror) HostOf(node string) (host, supplier string) {
 	return m.store.attribute(node, nomad.HostAttribute), m.store.attribute(node, "driver.joule.supplier")
 }
 
-// IsCutOff reports whether an allocation's node is set aside, or is purged and Nomad has yet to notice.
+// IsCutOff reports whether an allocation's node takes no work, or is purged and Nomad has yet to notice.
 func (m *Mirror) IsCutOff(allocID string) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -67,7 +67,11 @@ func (m *Mirror) IsCutOff(allocID string) bool {
 		return false
 	}
 	node := m.store.nodes[a.NodeID]
-	return node == nil || len(nomad.AsidesOf([]*api.NodeListStub{node})) > 0
+	if node == nil {
+		return true
+	}
+	host := nomad.NodeOf(node, nil)
+	return host == nil || !host.Open
 }
 
 // HoldingRoom returns the allocations that take room on nodes, in one namespace or with "*" in all.

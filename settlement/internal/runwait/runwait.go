@@ -85,10 +85,10 @@ type Waiter struct {
 // wait is what a host's outages have cost its runs.
 type wait struct {
 	mu       sync.Mutex
-	used     time.Duration   // of the limit
-	last     time.Time       // when the host was last found unreachable
-	replaced map[string]bool // the allocations that were stopped in this outage
-	isUnpaid bool            // its runs' leases have their deadlines, in this outage
+	used     time.Duration    // of the limit
+	last     time.Time        // when the host was last found unreachable
+	replaced map[string]bool  // the allocations that were stopped in this outage
+	leases   []ledger.LeaseID // of its runs, in this outage; nil: not looked up yet
 }
 
 // count adds an outage up to now. Outages add up, so that a host can't keep a run by returning for a moment now and then.
@@ -101,7 +101,7 @@ func (w *wait) count(silent time.Duration) (isNew bool) {
 	}
 	connected := passed - silent
 	w.used = max(w.used-connected/earnBack, 0) + silent
-	w.replaced, w.isUnpaid = map[string]bool{}, false
+	w.replaced, w.leases = map[string]bool{}, nil
 	return true
 }
 
@@ -125,7 +125,8 @@ func (w *Waiter) Evict(ctx context.Context, name string) (nodes int, _ error) {
 	if err := w.spare(ctx, h); err != nil {
 		return 0, err
 	}
-	if err := w.endPay(ctx, h); err != nil {
+	leases, err := w.leasesOfRuns(h)
+	if err := errors.Join(err, w.endPay(ctx, leases)); err != nil {
 		w.Log.WarnContext(ctx, "a lost run may be paid for some minutes beside its replacement", "host", name, "error", err)
 	}
 	nodes, err = w.purge(ctx, h)
@@ -146,8 +147,8 @@ func (w *Waiter) purge(ctx context.Context, h *host) (nodes int, _ error) {
 	return 1, nil
 }
 
-// Readmit also ends the drain of a node whose runs have waited. Nomad keeps a drain's metadata until it is replaced, and
-// the mark in it would make a later decision of the operator's look like ours.
+// Readmit also ends the drain of a node whose runs have waited. It replaces the mark in the drain's metadata, which
+// would make a later decision of the operator's look like ours. Nomad allows that only while the drain lasts.
 func (w *Waiter) Readmit(ctx context.Context, id string) error {
 	node, _, err := w.API.Nodes().Info(id, query(ctx, ""))
 	if err != nil {
@@ -164,7 +165,7 @@ func (w *Waiter) Readmit(ctx context.Context, id string) error {
 	if isOperators {
 		return nil
 	}
-	return w.Nodes.Readmit(ctx, id)
+	return w.Nodes.Readmit(context.WithoutCancel(ctx), id) // without the mark, no later round would repeat this
 }
 
 // describe returns nil for a host without a node. It does so for a directly connected host too, whose client may learn
@@ -243,9 +244,11 @@ func (w *Waiter) spare(ctx context.Context, h *host) error {
 		w.Log.WarnContext(ctx, `runs can't wait beside services, since the servers' Nomad token lacks "alloc-lifecycle"`, "host", h.Host)
 		return nil
 	}
-	if err == nil && h.Aside && !state.isUnpaid {
-		err = w.endPay(ctx, h)
-		state.isUnpaid = err == nil
+	if err == nil && state.leases == nil {
+		state.leases, err = w.leasesOfRuns(h)
+	}
+	if err == nil {
+		err = w.endPay(ctx, state.leases) // each time, in case enforce.Orphans had an older view of the node
 	}
 	return cmp.Or(err, ErrWaiting)
 }
@@ -325,37 +328,43 @@ func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
 
 // endPay gives the leases of a host's runs a deadline of now, since their further work is lost if they are given up.
 // If the host returns in time, enforce.Orphans lifts the deadlines, and the next records are paid in full.
-func (w *Waiter) endPay(ctx context.Context, h *host) error {
-	if len(h.runs) == 0 {
-		return nil
-	}
-	leases, err := w.openLeases(h.id)
-	errs := []error{err}
-	for _, lease := range leases {
-		if lease.Deadline == 0 && slices.ContainsFunc(h.runs, func(a *nomadstate.Allocation) bool { return a.ID == lease.Alloc }) {
-			_, err := w.Ledger.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.SetLeaseDeadline{Lease: lease.ID, Ms: 1}})
-			errs = append(errs, err) // the ledger refuses it only if the lease has ended
+func (w *Waiter) endPay(ctx context.Context, leases []ledger.LeaseID) error {
+	var paid []ledger.LeaseID
+	err := w.Ledger.ReadHere(func(l *ledger.Ledger) {
+		for _, id := range leases {
+			if lease, _ := l.Lease(id); lease.Deadline == 0 && lease.Reason == ledger.CloseNone {
+				paid = append(paid, id)
+			}
 		}
+	})
+	errs := []error{err}
+	for _, id := range paid {
+		_, err := w.Ledger.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: &ledger.SetLeaseDeadline{Lease: id, Ms: 1}})
+		errs = append(errs, err) // the ledger refuses it only if the lease has ended
 	}
 	return errors.Join(errs...)
 }
 
-func (w *Waiter) openLeases(of ledger.HostID) (open []ledger.Lease, err error) {
-	for id, more := ledger.LeaseID(0), true; more && err == nil; {
+// leasesOfRuns returns the open leases of a host's runs.
+func (w *Waiter) leasesOfRuns(h *host) (found []ledger.LeaseID, err error) {
+	for id, more := ledger.LeaseID(0), len(h.runs) > 0; more && err == nil; {
 		err = w.Ledger.ReadHere(func(l *ledger.Ledger) {
 			for range leasesPerRead {
 				id, more = l.NextOpenLease(id)
 				if !more {
 					break
 				}
-				if at, _ := l.Place(id); at.Host == of {
-					lease, _ := l.Lease(id)
-					open = append(open, lease)
+				if at, _ := l.Place(id); at.Host != h.id {
+					continue
+				}
+				lease, _ := l.Lease(id)
+				if slices.ContainsFunc(h.runs, func(a *nomadstate.Allocation) bool { return a.ID == lease.Alloc }) {
+					found = append(found, id)
 				}
 			}
 		})
 	}
-	return open, err
+	return found, err
 }
 
 func query(ctx context.Context, namespace string) *api.QueryOptions {

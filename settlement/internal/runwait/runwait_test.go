@@ -322,3 +322,18 @@ func TestR7_AWaitIsNotPaidIfItsRunIsGivenUp(t *testing.T) {
 		wantDeadline(2, 0) // rule U11 gives it one
 	})
 }
+
+func TestR7_AWaitOnADrainedNodeIsNotPaidEither(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.start("run", api.JobTypeBatch)
+		time.Sleep(time.Hour)
+		w.node.Open = false
+		w.outage(time.Minute)
+		w.do(&ledger.SetLeaseDeadline{Lease: 1}) // as enforce.Orphans may, with an old view
+		w.askUntil(2 * time.Minute)
+		if lease, _ := w.ledger.Lease(1); lease.Deadline == 0 {
+			t.Error("the lease has no deadline")
+		}
+	})
+}

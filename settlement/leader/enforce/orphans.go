@@ -50,7 +50,7 @@ type Orphans struct {
 	Heard  func(host uint32) (silent time.Duration, ever bool)
 	Log    *slog.Logger
 
-	// IsCutOff reports whether an allocation's node is set aside or purged. Package runwait gives such runs a deadline. It may be nil.
+	// IsCutOff reports whether an allocation's node takes no work, or is purged. Package runwait gives such runs a deadline. It may be nil.
 	IsCutOff func(allocID string) bool
 }
 
@@ -162,7 +162,8 @@ func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, revived
 }
 
 func (o *Orphans) waitsForHost(lease *ledger.Lease) bool {
-	return o.IsCutOff != nil && o.IsCutOff(lease.Alloc) && !o.isConnected(lease.Host)
+	isBack := o.isConnected(lease.Host) || lease.Refused.WallMs > 0 // it may reach only another server
+	return !isBack && o.IsCutOff != nil && o.IsCutOff(lease.Alloc)
 }
 
 func (o *Orphans) isConnected(host ledger.HostID) bool {

@@ -185,3 +185,10 @@ func TestAStopThroughNomadIsNotAnOperators(t *testing.T) {
 		})
 	}
 }
+
+func TestR7_AHostThatReportsToAnotherServerIsBack(t *testing.T) {
+	o := &Orphans{Heard: func(uint32) (time.Duration, bool) { return time.Hour, true }, IsCutOff: func(string) bool { return true }}
+	if !o.waitsForHost(&ledger.Lease{}) || o.waitsForHost(&ledger.Lease{Refused: ledger.Totals{WallMs: 1}}) {
+		t.Error("want a wait until the host has reported time after the deadline")
+	}
+}
