@@ -236,16 +236,35 @@ func loseHoldersCard(c *customer, app string, hosts []*cardHost, round int) (ans
 	time.Sleep(time.Duration(round) * 373 * time.Millisecond % time.Second) // at any moment between two polls
 	host.add("lost " + holder.GPU.Devices[0])
 	lost := time.Now()
-	for answer := ""; !strings.HasPrefix(answer, "200 ") || answer == "200 "+allocOf(holder); answer = c.visit(app, "/") {
-		if time.Since(lost) > time.Minute {
-			c.Fatalf("no standby answers: %s", answer)
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
-	answerMs = time.Since(lost).Milliseconds()
+	answerMs = c.awaitOtherTask(app, allocOf(holder)).Sub(lost).Milliseconds()
 	lease := c.f.closed(c.T, allocOf(holder))
 	cardMs := int64(lease.GetBilled().GetGpuMs() + lease.GetStandby().GetGpuMs())
 	return answerMs, cardMs - lost.Sub(holder.StartedAt).Milliseconds()
+}
+
+// awaitOtherTask returns when another task of an app has first answered. No request waits for the one before it, since
+// a request that is in flight when its task is killed isn't repeated until the pool has a spare task again (rule W9).
+func (c *customer) awaitOtherTask(app, alloc string) time.Time {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	answered := make(chan time.Time, 1)
+	for timeout := time.After(time.Minute); ; {
+		requests.Go(func() {
+			if answer := c.visit(app, "/"); strings.HasPrefix(answer, "200 ") && answer != "200 "+alloc {
+				select {
+				case answered <- time.Now():
+				default:
+				}
+			}
+		})
+		select {
+		case at := <-answered:
+			return at
+		case <-timeout:
+			c.Fatal("no standby answers")
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
 }
 
 // Each host has one card. The first dies under a run, and comes back.
