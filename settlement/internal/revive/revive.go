@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/internal/sleep"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -60,12 +61,7 @@ type shortage struct {
 // Run revives jobs until ctx ends.
 func (r *Reviver) Run(ctx context.Context) {
 	r.short = map[nomad.JobID]*shortage{}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(lookEvery):
-		}
+	for sleep.For(ctx, lookEvery) {
 		if err := r.look(ctx); err != nil {
 			r.Log.DebugContext(ctx, "can't look for services that lack tasks", "error", err) // `joule status` reports Nomad's state
 		}
