@@ -342,3 +342,27 @@ func TestF4_TheAuditLetsNoFineBeTakenAgainWithoutAVoid(t *testing.T) {
 		t.Errorf("got findings %v", r.Findings)
 	}
 }
+
+func TestF4_TheAuditFollowsARemedyThatGrowsAndTheDaysCap(t *testing.T) {
+	w := claimsScript().retakenFines()
+	raised, _ := w.l.Fine(w.l.FineCount())
+	if raised.Plan.Remedy == 0 {
+		t.Fatal("the fine that found nothing has no remedy after the void")
+	}
+	w.do(&ledger.Tick{}).must(int(raised.Ends-w.l.Now()) + 86_400_000)
+	w.agree(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{FactorPPM: 100, UnbondMs: w.l.Policy().Stake.UnbondMs}})
+	w.agree(&ledger.SetFineSchedule{FineSchedule: ledger.FineSchedule{AppealMs: 10_000, RepeatMs: 10_000, DayCapPPM: 500_000,
+		Rules: []ledger.FineRule{{Reason: ledger.FineBreach, SharePPM: 500_000, RepeatPPM: 1_000_000}}}})
+	for _, isCapped := range []bool{false, true} {
+		offence := ledger.FineCase{Lease: w.l.LeaseCount(), Reason: ledger.FineBreach, Evidence: []ledger.Evidence{{Entry: w.l.EntryCount()}}}
+		w.agree(&ledger.ProposeFine{FineCase: offence, Operator: "ann", Why: "w"})
+		approval := &ledger.ApproveFine{Fine: w.l.FineCount(), Operator: "bob"}
+		w.do(ledgertest.Signed(w.l.Controls().Cluster, w.l.Now(), fmt.Sprint("key-", w.keys+1), "bob", approval)).must(10)
+		if fine, _ := w.l.Fine(w.l.FineCount()); fine.Plan.Taken() != 0 || (fine.Plan.Amount == 0) != isCapped {
+			t.Fatalf("got %+v, want nothing taken, and the cap reached: %t", fine.Plan, isCapped)
+		}
+	}
+	if findings := mustRun(t, write(t, w.blocks)).Findings; len(findings) > 0 {
+		t.Errorf("got %v", findings)
+	}
+}

@@ -111,7 +111,7 @@ func (b *books) plan(f *ledger.FineIssued, ruleFor ledger.FineReason, s *staker,
 		return p
 	}
 	rule := b.stakes.schedule.Rules[i]
-	exposure, remedy, hosts := new(big.Int).Set(s.exposure), new(big.Int), s.hosts
+	exposure, hosts := new(big.Int).Set(s.exposure), s.hosts
 	if l := b.leases[p.Lease]; l != nil {
 		p.Customer = l.Customer
 		value := hourly(&l.agreed)
@@ -121,7 +121,6 @@ func (b *books) plan(f *ledger.FineIssued, ruleFor ledger.FineReason, s *staker,
 				hosts++
 			}
 		}
-		remedy.Mul(value, new(big.Int).SetUint64(rule.RemedyMs)).Quo(remedy, big.NewInt(3_600_000))
 	}
 	required := b.required(hosts, exposure)
 	today := new(big.Int)
@@ -133,8 +132,12 @@ func (b *books) plan(f *ledger.FineIssued, ruleFor ledger.FineReason, s *staker,
 		if uint64(now-old.issued) < b.stakes.schedule.RepeatMs && old.Plan.Reason == p.Reason {
 			p.Prior++
 		}
+		counted := old.Plan.Taken()
+		if b.stakes.capsAmounts {
+			counted = old.Plan.Amount
+		}
 		if now-old.issued < 86_400_000 {
-			today.Add(today, big.NewInt(int64(old.Plan.Taken())))
+			today.Add(today, big.NewInt(int64(counted)))
 		}
 	}
 	amount := new(big.Int)
@@ -154,13 +157,26 @@ func (b *books) plan(f *ledger.FineIssued, ruleFor ledger.FineReason, s *staker,
 	}
 	p.Amount = nj(amount)
 	b.planSources(&p, s)
-	if remedy.Sign() > 0 {
-		p.Remedy = min(p.Taken(), nj(ceilDiv(remedy.Mul(remedy, nano), big.NewInt(int64(b.rates.all[b.rates.inForce])))))
-	}
+	p.Remedy = min(p.Taken(), b.scheduledRemedy(p.Lease, ruleFor))
 	if p.Remedy > 0 && b.stakes.revisedTwice {
 		p.Remedy = min(p.Remedy, b.uncompensated(p.Lease, s))
 	}
 	return p
+}
+
+// scheduledRemedy returns what the schedule gives the customer of a lease for a reason.
+func (b *books) scheduledRemedy(id ledger.LeaseID, reason ledger.FineReason) ledger.NJ {
+	l := b.leases[id]
+	i := slices.IndexFunc(b.stakes.schedule.Rules, func(r ledger.FineRule) bool { return r.Reason == reason })
+	if l == nil || i < 0 {
+		return 0
+	}
+	remedy := new(big.Int).Mul(hourly(&l.agreed), new(big.Int).SetUint64(b.stakes.schedule.Rules[i].RemedyMs))
+	remedy.Quo(remedy, big.NewInt(3_600_000))
+	if remedy.Sign() == 0 {
+		return 0
+	}
+	return nj(ceilDiv(remedy.Mul(remedy, nano), big.NewInt(int64(b.rates.all[b.rates.inForce]))))
 }
 
 // planSources takes a fine's amount from earnings, stake and unbonding stake, in this order.
@@ -192,11 +208,12 @@ func (b *books) uncompensated(id ledger.LeaseID, s *staker) ledger.NJ {
 	return max(nj(lost), 0)
 }
 
-// noteRevision looks for the revision that bounds remedies, which makes no entry.
+// noteRevision looks for the revisions that change fines, which make no entry.
 func (b *books) noteRevision(commands []ledger.Envelope) {
 	for _, env := range commands {
 		if _, is := env.Command.(*ledger.SecondRevision); is && env.Key == "" {
 			b.stakes.revisedTwice = true
+			b.stakes.capsAmounts = b.stakes.capsAmounts || env.Command.Kind() == ledger.KindUndoRevision
 		}
 	}
 }
@@ -330,6 +347,7 @@ func (b *books) retake(t *ledger.Transfer, from, to string) bool {
 		payee, lease = "treasury", 0
 	}
 	topsUp := t.Reason == ledger.ReasonFine && to == payee && t.Lease == lease && amount <= f.Plan.Amount-f.Plan.Taken()
+	raisesRemedy := topsUp && lease != 0 && f.Plan.Remedy == f.Plan.Taken()
 	switch {
 	case b.dollars.mayReturn[balance] != math.MaxInt64:
 		return false
@@ -347,6 +365,13 @@ func (b *books) retake(t *ledger.Transfer, from, to string) bool {
 		f.Plan.FromStake += amount
 	default:
 		return false
+	}
+	if raisesRemedy {
+		more := min(amount, b.uncompensated(lease, s))
+		if f.Plan.Reason != ledger.FineWrongResults {
+			more = min(more, b.scheduledRemedy(lease, f.Plan.Reason)-f.Plan.Remedy)
+		}
+		f.Plan.Remedy += max(more, 0)
 	}
 	return f.Plan.FromEarnings >= 0 && f.Plan.FromStake >= 0
 }

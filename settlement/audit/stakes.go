@@ -14,6 +14,7 @@ type stakeBooks struct {
 	policy       ledger.StakePolicy
 	earned       ledger.EarnedStake
 	revisedTwice bool // remedies are bounded by what the customer paid
+	capsAmounts  bool // fines count towards the day's cap with their amounts
 	schedule     ledger.FineSchedule
 	suppliers    map[ledger.SupplierID]*staker
 	unbondings   []unbonding // by id, from 1

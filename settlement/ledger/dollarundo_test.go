@@ -143,6 +143,46 @@ func TestF4_AnOpenPayoutNeitherDelaysNorDodgesAFine(t *testing.T) {
 	}
 }
 
+// At most 200 JOULE may be fined in a day. Four fines find nothing, because an open payout has all of the supplier's JOULE.
+func TestF4_FinesThatAreTakenAgainKeepTheCapAndPayTheCustomer(t *testing.T) {
+	for name, c := range map[string]struct {
+		remedyMs uint64
+		undone   []string // before and after the fines
+		remedy   ledger.NJ
+	}{
+		"without a payout":          {3_600_000, nil, 200 * joule},
+		"a cancelled payout":        {3_600_000, []string{"j1000", "N1000"}, 200 * joule},
+		"the fine finds a part":     {3_600_000, []string{"j950", "N950"}, 200 * joule},
+		"a schedule without remedy": {0, []string{"j1000", "N1000"}, 0},
+	} {
+		s := newTrader(t)
+		s.must(&ledger.SetDollarPayouts{On: false})
+		s.playWords([]string{"L1000", "G510"})
+		s.playWords(c.undone[:len(c.undone)/2])
+		s.must(&ledger.SetFineSchedule{FineSchedule: ledger.FineSchedule{AppealMs: 7 * day, RepeatMs: day, DayCapPPM: 500_000,
+			Rules: []ledger.FineRule{{Reason: ledger.FineBreach, SharePPM: 500_000, RepeatPPM: 1_000_000, RemedyMs: c.remedyMs}}}})
+		s.must(&ledger.SetStakePolicy{StakePolicy: ledger.StakePolicy{BasePerHost: 400 * joule, UnbondMs: 21 * day}})
+		for range 4 {
+			s.now += 1000
+			s.must(&ledger.Tick{})
+			offence := ledger.FineCase{Lease: s.leases[0], Reason: ledger.FineBreach, Evidence: []ledger.Evidence{{Entry: s.l.EntryCount()}}}
+			id := ledger.FineID(s.must(&ledger.ProposeFine{FineCase: offence, Operator: "ann", Why: "w"}).ID)
+			s.must(&ledger.ApproveFine{Fine: id, Operator: "bob"})
+		}
+		s.playWords(c.undone[len(c.undone)/2:])
+		s.wait(8)
+		var taken, remedy ledger.NJ
+		for id := range s.l.FineCount() {
+			f, _ := s.l.Fine(id + 1)
+			taken += f.Plan.Taken()
+			remedy += f.Plan.Remedy
+		}
+		if taken != 200*joule || remedy != c.remedy {
+			t.Errorf("%s: the fines took %d nJ with a remedy of %d, want 200 JOULE and %d", name, taken, remedy, c.remedy)
+		}
+	}
+}
+
 // Release 0.7 let that happen, and its journals must replay.
 func TestF4_ACancelledPayoutEscapesAFineBeforeTheRevision(t *testing.T) {
 	s := newTraderAt(t, ledger.RevisionClaims)

@@ -24,7 +24,7 @@ func (l *Ledger) checkNoWait(now Time, b *claimBook) Result {
 	if b == nil || !l.follows(RevisionUndo) {
 		return Result{}
 	}
-	const why = "the payouts, fines and corrections of supplier %q exceed its earnings at the time: try again once %s"
+	const why = "the payouts, fines and corrections of supplier %q exceed what it had earned by then: try again once %s"
 	overdrawn := l.withPending(b).overdrawnUntil()
 	matters := func(s periodSpan) bool { return s.end != 0 && s.end <= overdrawn }
 

@@ -140,10 +140,9 @@ func (l *Ledger) checkEvidence(list []Evidence, now Time) Result {
 // and sees what there is to take (rule F4).
 func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	s := l.suppliers.get(int(p.Supplier))
-	exposure, remedy, hosts := s.exposure, NUSD(0), s.hosts
+	exposure, hosts := s.exposure, s.hosts
 	if le != nil {
 		value, _ := hourly(le.Resources, &le.Prices) // a lease whose value leaves int64 was never opened
-		remedy = NUSD(u128{}.addMul(uint64(value), rule.RemedyMs).divSat(hourMs))
 		if le.Reason != CloseNone {
 			// The stake was there for this lease too.
 			exposure = NUSD(addSat(int64(exposure), int64(value)))
@@ -165,7 +164,7 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 			p.Prior++
 		}
 		if age < dayMs {
-			today += f.Plan.Taken()
+			today = NJ(addSat(int64(today), int64(l.countsTowardsCap(&f.Plan))))
 		}
 	}
 	if p.Prior >= rule.Grace {
@@ -177,12 +176,31 @@ func (l *Ledger) reckon(p *FinePlan, rule *FineRule, le *LeaseRow, now Time) {
 	p.Amount = min(p.Schedule, max(0, share(p.Required, l.policy.Fines.DayCapPPM)-today))
 
 	l.planSources(p, now)
-	if remedy > 0 {
-		p.Remedy = min(p.Taken(), NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule)))
-	}
-	if remedy > 0 && l.follows(RevisionScopedKeys) {
+	p.Remedy = min(p.Taken(), l.scheduledRemedy(rule, le))
+	if p.Remedy > 0 && l.follows(RevisionScopedKeys) {
 		p.Remedy = min(p.Remedy, l.uncompensated(p, le))
 	}
+}
+
+// countsTowardsCap returns a fine's part of the day's cap. From RevisionUndo on, it can still take the rest of its amount.
+func (l *Ledger) countsTowardsCap(p *FinePlan) NJ {
+	if l.follows(RevisionUndo) {
+		return p.Amount
+	}
+	return p.Taken()
+}
+
+// scheduledRemedy returns what a rule gives the customer of a lease. le may be nil.
+func (l *Ledger) scheduledRemedy(rule *FineRule, le *LeaseRow) NJ {
+	if le == nil {
+		return 0
+	}
+	value, _ := hourly(le.Resources, &le.Prices) // a lease whose value leaves int64 was never opened
+	remedy := NUSD(u128{}.addMul(uint64(value), rule.RemedyMs).divSat(hourMs))
+	if remedy == 0 {
+		return 0
+	}
+	return NJ(jouleFor(remedy, 0, l.rate().NUSDPerJoule))
 }
 
 // planSources sees what there is to take of a fine's amount (rule F4).

@@ -65,6 +65,7 @@ func (l *Ledger) settleUndone(b *claimBook, u undone) {
 			spareStake = u.toStake
 		}
 		l.retake(f, l.spareBalance(f, b, replay), spareStake)
+		l.raiseRemedy(f, &before)
 		taken += f.Plan.FromEarnings - before.FromEarnings
 		u.toStake -= f.Plan.FromStake - before.FromStake
 		if f.FromClaim.periods.end != 0 {
@@ -156,6 +157,24 @@ func (l *Ledger) retake(f *Fine, balance, stake NJ) {
 	l.moveSome(t, s.stake, to, fromStake)
 	l.moveSome(Transfer{Reason: ReasonBond, Ref: t.Ref}, s.joule, s.stake, toStake)
 	l.moveSome(Transfer{Reason: ReasonFineReturn, Ref: t.Ref}, s.stake, s.joule, -toStake)
+}
+
+// raiseRemedy gives the customer its part of what a fine in escrow has taken in addition, if the remedy was all that the fine had found.
+func (l *Ledger) raiseRemedy(f *Fine, before *FinePlan) {
+	p := &f.Plan
+	if f.State == FineFinal || p.Lease == 0 || p.Taken() == before.Taken() || before.Remedy < before.Taken() {
+		return
+	}
+	le := l.leases.get(int(p.Lease)) // a lease with an open fine isn't forgotten
+	more := min(p.Taken()-p.Remedy, l.uncompensated(p, le))
+	if !f.IsReport() {
+		rule, isScheduled := l.policy.Fines.rule(p.Reason)
+		if !isScheduled {
+			return
+		}
+		more = min(more, l.scheduledRemedy(rule, le)-p.Remedy)
+	}
+	p.Remedy += max(more, 0)
 }
 
 // replayFine adds a fine that was taken again, and ends the period of its issue as saveBook would have.

@@ -33,6 +33,7 @@ type modelFine struct {
 	evidence       uint64
 	proposer       string
 	issued, ends   int64
+	amount         *big.Int
 	taken, remedy  *big.Int
 	earned, staked *big.Int         // of taken
 	parts          map[int]*big.Int // by index of the unbonding
@@ -221,8 +222,12 @@ func (m *model) issue(f *modelFine) {
 		if m.now-old.issued < int64(m.schedule.RepeatMs) && old.reason == f.reason {
 			prior++
 		}
+		counted := old.taken
+		if m.revision >= int(ledger.RevisionUndo) {
+			counted = old.amount
+		}
 		if m.now-old.issued < day {
-			today = add(today, old.taken)
+			today = add(today, counted)
 		}
 	}
 	amount := bi(0)
@@ -233,6 +238,7 @@ func (m *model) issue(f *modelFine) {
 		}
 	}
 	amount = least(amount, most(bi(0), sub(parts(required, m.schedule.DayCapPPM), today)))
+	f.amount = amount
 	f.state, f.issued, f.ends = ledger.FineInEscrow, m.now, m.now+int64(m.schedule.AppealMs)
 	take := func(account string) *big.Int {
 		n := least(amount, m.get(account, ledger.JOULE))

@@ -45,6 +45,7 @@ const (
 	// RevisionUndo adds these, so that a voided fine or a returned payout leaves no trace (rule M20):
 	//   - new payouts and corrections wait while an overdrawn claim has an open fine or payout;
 	//   - JOULE that comes back first pays the fines that were issued meanwhile (rule F4);
+	//   - a fine counts towards the day's cap with its amount, and not with what it has found;
 	//   - no open fine or payout counts in a price that the ledger fixes.
 	//
 	// It also adds the reason CloseUnwanted.
