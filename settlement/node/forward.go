@@ -70,7 +70,7 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 		}
 		return repeatable(envs)
 	})
-	if err == nil || unknown == nil {
+	if unknown == nil || err == nil && !refusesKey(envs, results) {
 		return results, err
 	}
 	if errors.Is(unknown, context.DeadlineExceeded) { // the deadline was ours, and callers would take it for theirs
@@ -78,6 +78,17 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 	}
 	// A later attempt's refusal says nothing about that one (rule P4).
 	return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, unknown)
+}
+
+// refusesKey reports whether the ledger has refused a command with a key. The key stays unused, so an earlier attempt can still succeed (rule M7).
+func refusesKey(envs []ledger.Envelope, results []ledger.Result) bool {
+	for i := range envs {
+		code := results[i].Code
+		if envs[i].Key != "" && code != ledger.CodeOK && code != ledger.CodeWaiting {
+			return true
+		}
+	}
+	return false
 }
 
 // ErrUnknownOutcome is returned by Submit when the commands may or may not have

@@ -12,12 +12,14 @@ import (
 	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/wire"
 )
 
 // scriptedLeader answers forwarded commands with one error after another, and repeats the last.
 type scriptedLeader struct {
 	olderPeers
-	answers []error
+	answers []error // nil: the ledger's answer
+	code    ledger.Code
 }
 
 func (l *scriptedLeader) Propose(ctx context.Context, _ string, _ []byte) ([]byte, error) {
@@ -27,6 +29,9 @@ func (l *scriptedLeader) Propose(ctx context.Context, _ string, _ []byte) ([]byt
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		<-ctx.Done()
+	}
+	if err == nil {
+		return wire.AppendResults(nil, []ledger.Result{{Code: l.code}}), nil
 	}
 	return nil, err
 }
@@ -72,6 +77,30 @@ func TestP4_AnUnknownOutcomeStaysUnknown(t *testing.T) {
 				_, err := n.Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
 				if errors.Is(err, ErrUnknownOutcome) != c.unknown || notProposed(err) == c.unknown || errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("got %v; want an unknown outcome: %t", err, c.unknown)
+				}
+			})
+		})
+	}
+}
+
+func TestP4_TheLedgersRefusalSettlesNoEarlierAttempt(t *testing.T) {
+	lost := errors.New("the connection broke")
+	for name, c := range map[string]struct {
+		leader  scriptedLeader
+		unknown bool
+	}{
+		"refused at once":                  {scriptedLeader{answers: []error{nil}, code: ledger.CodeInsufficient}, false},
+		"nobody leads, then refused":       {scriptedLeader{answers: []error{&NotLeaderError{}, nil}, code: ledger.CodeInsufficient}, false},
+		"lost, then done":                  {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeOK}, false},
+		"lost, then it waits for approval": {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeWaiting}, false},
+		"lost, then too little money":      {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeInsufficient}, true},
+		"lost, then not found":             {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeNotFound}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			virtualtime.Test(t, func(t *testing.T) {
+				result, err := openFollower(t, &c.leader).Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
+				if errors.Is(err, ErrUnknownOutcome) != c.unknown || !c.unknown && (err != nil || result.Code != c.leader.code) {
+					t.Errorf("got %+v, %v; want an unknown outcome: %t", result, err, c.unknown)
 				}
 			})
 		})
