@@ -14,7 +14,11 @@ import (
 	"github.com/joulecloud/joule/internal/volume"
 )
 
-const cleanUpEvery = 5 * time.Minute
+const (
+	cleanUpEvery = 5 * time.Minute
+	// cleanUpWriteWait keeps a full bucket, whose writes may hang, from holding up its own clean-up.
+	cleanUpWriteWait = 45 * time.Second
+)
 
 // Run is a duty of the leader. It expires snapshots, and deletes the objects that none needs.
 func (s *Store) Run(ctx context.Context) {
@@ -51,13 +55,15 @@ func (s *Store) cleanUpCatalog(ctx context.Context, owner string, live map[strin
 	var untidy []uint64
 	meter := s.meterOf(owner)
 	meter.forgetExpired()
-	err := s.update(ctx, owner, func(c *catalog) error {
+	writing, cancel := context.WithTimeout(ctx, cleanUpWriteWait)
+	defer cancel()
+	err := s.update(writing, owner, func(c *catalog) error {
 		c.Downloads = meter.current(c.Downloads)
 		seen, untidy = c, c.expire(s.Keep, live[c.Namespace])
 		return nil
 	})
 	if isBucketFault(err) && len(untidy) > 0 && s.UsesJournal() { // a full bucket needs the deletions most
-		return errors.Join(err, s.removeWithMark(ctx, owner, &removal{}, func(*catalog) error { return nil }))
+		return errors.Join(err, s.cleanUpWithMarks(ctx, owner))
 	}
 	if err != nil {
 		return err

@@ -86,8 +86,10 @@ func (r *record) limitSnapshots() {
 	}
 }
 
+func (u *upload) isIdle() bool { return time.Since(u.Active) > uploadIdleMax }
+
 func (r *record) expireUploads() {
-	r.closeUploads(func(u *upload) bool { return time.Since(u.Active) > uploadIdleMax })
+	r.closeUploads((*upload).isIdle)
 	before := len(r.Uploads)
 	r.Uploads = slices.DeleteFunc(r.Uploads, func(u *upload) bool { return u.IsClosed && time.Since(u.Active) > lateUploadMax })
 	if len(r.Uploads) < before { // StoredBytes still has their bytes, so no refusal is final until the next count

@@ -12,7 +12,7 @@ import (
 // A full bucket can't take a change of the catalog, but SeaweedFS still takes an empty object. So a server can record a
 // removal in the name of an empty object of the journal: a mark. Release 0.7 takes a mark for a claim.
 
-// removal names a snapshot, or with snapshot 0 a whole volume. The zero value removes nothing.
+// removal names a snapshot or an open upload, which share their numbers, or with snapshot 0 a whole volume. The zero value removes nothing.
 type removal struct{ volume, snapshot uint64 }
 
 // target returns the volume that a removal changes; nil if the catalog lacks what it names.
@@ -30,6 +30,9 @@ func (c *catalog) target(m removal) *record {
 func (c *catalog) remove(m removal) {
 	r := c.target(m)
 	if r == nil {
+		if i, exists := c.index(m.volume); exists {
+			c.edit(i).closeUploads(func(u *upload) bool { return u.Number == m.snapshot })
+		}
 		return
 	}
 	r.setWriter(nil)
@@ -117,6 +120,34 @@ func (s *Store) removeWithMark(ctx context.Context, owner string, m *removal, ch
 		}
 	}
 	return nil
+}
+
+// cleanUpWithMarks closes a full bucket's idle uploads, and deletes unused objects. The upload that has filled the bucket
+// can't record its own failure, and would otherwise keep its objects for ever.
+func (s *Store) cleanUpWithMarks(ctx context.Context, owner string) error {
+	for {
+		var m removal
+		err := s.removeWithMark(ctx, owner, &m, func(c *catalog) error {
+			m = c.idleUpload()
+			c.remove(m)
+			return nil
+		})
+		if err != nil || m.volume == 0 {
+			return err
+		}
+	}
+}
+
+// idleUpload returns the zero value if there is none.
+func (c *catalog) idleUpload() removal {
+	for _, r := range c.Volumes {
+		for _, u := range r.Uploads {
+			if !u.IsClosed && u.isIdle() {
+				return removal{r.ID, u.Number}
+			}
+		}
+	}
+	return removal{}
 }
 
 // deleteThenRemove removes a whole volume from a full bucket that refuses even a mark. The manifests go first, so after a

@@ -86,6 +86,49 @@ func TestV6_AFullBucketCanBeEmptied(t *testing.T) {
 	}
 }
 
+func TestV6_TheUploadsThatFilledTheBucketAreDeleted(t *testing.T) {
+	for name, fault := range fullBuckets {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(w *world) {
+				w.put("work", files{"a": "precious"})
+				time.Sleep(time.Hour)
+				plain := w.s3
+				for i, name := range []string{"work", "new"} {
+					var isFull atomic.Bool
+					w.s3 = transportFunc(func(r *http.Request) (*http.Response, error) {
+						if r.Method == http.MethodPut && r.ContentLength > 0 && isFull.Load() {
+							return quotaExceeded(r)
+						}
+						if r.ContentLength > mib {
+							defer isFull.Store(true)
+						}
+						return plain.RoundTrip(r)
+					})
+					if w.write(w.as(acme, nil, name), files{"big": noise(byte(i), 6*mib)}) == nil {
+						w.t.Fatal("the full bucket has taken a snapshot")
+					}
+					time.Sleep(5 * time.Minute)
+				}
+				w.s3 = plain
+				w.stores(6*mib, 13*mib)
+				makeRoom := w.fill(fault)
+
+				time.Sleep(uploadIdleMax)
+				w.refuses(w.CleanUp(w.t.Context()), "is full or refuses writes")
+				w.stores(0, mib)
+
+				makeRoom()
+				w.Store = w.newServer()
+				w.cleanUpAfter(time.Hour)
+				w.has("work", 0, files{"a": "precious"})
+				if counted, _ := w.used(); counted > mib {
+					w.t.Errorf("%d bytes still count", counted)
+				}
+			})
+		})
+	}
+}
+
 func TestV6_AFailedSaveNamesTheCause(t *testing.T) {
 	const cause = "is full or refuses writes"
 	for name, fault := range fullBuckets {
