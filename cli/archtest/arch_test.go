@@ -79,7 +79,7 @@ var table = map[string]rule{
 		theirs: []string{"google.golang.org/protobuf", "connectrpc.com/connect"}},
 	"settlement/dashboard":            {ours: append([]string{"internal/runjudge", "internal/appcontrol", "internal/dbstatus", "internal/receipt", "internal/receipt/pinned", "settlement/access", "settlement/csvtext", "settlement/invoice", "settlement/money", "settlement/refusal", "settlement/textfile"}, apis...), theirs: []string{"connectrpc.com/connect"}},
 	"settlement/internal/admission":   {ours: []string{"internal/linuxnames", "internal/taskconfig", "internal/templatecost", "settlement/money", "settlement/nomad"}, theirs: []string{"github.com/go-viper/mapstructure/v2", "github.com/hashicorp/hcl/v2", "github.com/hashicorp/nomad/api"}},
-	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
+	"settlement/internal/nomadadmin":  {ours: []string{"settlement/internal/admission", "settlement/internal/backupkey", apis[0], "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api", "github.com/hashicorp/go-msgpack/v2"}},
 	"settlement/internal/tenants":     {ours: []string{apis[0], "settlement/internal/admission", "settlement/internal/nomadstate", "settlement/ledger", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"internal/filetree":               {},
 	"internal/startcode":              {},

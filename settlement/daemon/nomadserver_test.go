@@ -106,8 +106,9 @@ func TestRestoringOnlyNomadsState(t *testing.T) {
 	}
 	direct, inAcme := must(api.NewClient(&api.Config{Address: nomad.url, SecretID: managementToken})), &api.QueryOptions{Namespace: "acme"}
 	leases := map[string]ledger.LeaseID{}
-	for _, name := range []string{"running", "killed-by-the-loss", "stopped-before", "tried-afterwards"} {
+	for _, name := range []string{"running", "killed-by-the-loss", "stopped-before", "tried-afterwards", "moved", "db", "upgraded-db"} {
 		job := api.NewServiceJob(name, name, "global", 50).AddTaskGroup(api.NewTaskGroup("g", 1).AddTask(api.NewTask("main", "joule")))
+		job.SetMeta("joule_guard", fmt.Sprint(strings.HasSuffix(name, "db")))
 		_, _, err := direct.Jobs().Register(job, &api.WriteOptions{Namespace: "acme"})
 		testkit.NoError(t, err)
 		leases[name] = open(name)
@@ -121,6 +122,10 @@ func TestRestoringOnlyNomadsState(t *testing.T) {
 	other.mustStop(0)
 	end("stopped-before")
 	end("tried-afterwards")
+	for _, job := range []string{"moved", "upgraded-db"} {
+		end(job)
+		open(job)
+	}
 	must(s.api(0).CreateCustomer(ctx, &joulev1.CreateCustomerRequest{Key: "later", Name: "later", Namespace: "later"}))
 	refuses := func(r *joulev1.RestoreSnapshotRequest, want string) {
 		t.Helper()
@@ -154,7 +159,7 @@ func TestRestoringOnlyNomadsState(t *testing.T) {
 	before := accounts()
 	restored, err := s.restore((s.leader()+1)%3, &joulev1.RestoreSnapshotRequest{Chunk: file, OnlyNomad: true})
 	testkit.NoError(t, err)
-	if want := []string{"acme/stopped-before", "acme/tried-afterwards"}; !slices.Equal(restored.StoppedJobs, want) {
+	if want := []string{"acme/stopped-before", "acme/tried-afterwards", "acme/upgraded-db"}; !slices.Equal(restored.StoppedJobs, want) {
 		t.Errorf("stopped: got %v, want %v", restored.StoppedJobs, want)
 	}
 	for i := range s.cfgs {

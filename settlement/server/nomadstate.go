@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -82,7 +83,7 @@ func readNomadState(file *os.File) (saved []byte, _ error) {
 // restoreOnlyNomad restores Nomad's part of a verified backup of this cluster, and leaves the ledger as it is.
 func (o operatorService) restoreOnlyNomad(ctx context.Context, file *os.File, meta *backup.Meta) (*joulev1.RestoreSnapshotResponse, error) {
 	own, hasOwn := o.cfg.NomadState.(interface { // backup.NomadState is released, so it can't gain a method
-		RestoreAlone(context.Context, []byte, func(nomad.JobID, time.Time) (bool, error)) ([]string, error)
+		RestoreAlone(context.Context, []byte, func(nomad.JobID, bool, time.Time) (bool, error)) ([]string, error)
 	})
 	if !hasOwn {
 		return nil, invalid("only_nomad: this server runs no Nomad of its own (server.hcl has no nomad_server block)")
@@ -97,7 +98,18 @@ func (o operatorService) restoreOnlyNomad(ctx context.Context, file *os.File, me
 	if err != nil {
 		return nil, err
 	}
-	stopped, err := own.RestoreAlone(context.WithoutCancel(ctx), saved, o.ranAt)
+	goesOn := func(job nomad.JobID, keepsData bool, lost time.Time) (bool, error) {
+		if keepsData { // after an upgrade or a new start, the saved job would silently serve older data
+			return o.ranThrough(job, time.UnixMilli(meta.LedgerUnixMs), lost)
+		}
+		return o.ranThrough(job, lost, lost)
+	}
+	stopped, err := own.RestoreAlone(context.WithoutCancel(ctx), saved, goesOn)
+	if errors.Is(err, nomad.ErrUnreachable) {
+		o.log.WarnContext(ctx, "Nomad's state may be restored", "stopped_jobs", stopped, "error", err)
+		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE,
+			"%v. Try again: if Nomad then hasn't lost its state, the restore has worked, and the log of %s lists the stopped jobs", err, o.cfg.Name)
+	}
 	if err != nil {
 		return nil, invalid("snapshot: can't restore Nomad's state: %v", err)
 	}
@@ -126,15 +138,14 @@ func (o operatorService) checkOwnBackup(ctx context.Context, meta *backup.Meta) 
 	return nil
 }
 
-// ranAt reports whether a job had an open lease at some time.
-func (s *Server) ranAt(job nomad.JobID, at time.Time) (ran bool, _ error) {
-	when := ledger.Time(at.UnixMilli())
+// ranThrough reports whether one of a job's leases was open for all of a period.
+func (s *Server) ranThrough(job nomad.JobID, from, to time.Time) (ran bool, _ error) {
 	err := s.node.ReadHere(func(l *ledger.Ledger) {
 		customer, _ := l.CustomerOfNamespace(job.Namespace)
 		known, _ := l.JobByName(customer.ID, job.ID)
 		for id := known.Last; id != 0 && !ran; id = l.PreviousOfJob(id) {
 			lease, _ := l.Lease(id)
-			ran = lease.Opened <= when && (lease.Reason == ledger.CloseNone || lease.Closed >= when)
+			ran = int64(lease.Opened) <= from.UnixMilli() && (lease.Reason == ledger.CloseNone || int64(lease.Closed) >= to.UnixMilli())
 		}
 	})
 	return ran, err

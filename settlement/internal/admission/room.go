@@ -83,8 +83,11 @@ func Demand(job *api.Job) Room {
 	return sum
 }
 
+// GuardMeta is "true" in the metadata of a job that keeps data.
+const GuardMeta = "joule_guard"
+
 // KeepsData reports whether a job is a database of `joule db`, whose tasks have commits that no backup has.
-func KeepsData(job *api.Job) bool { return job.Meta["joule_guard"] == "true" }
+func KeepsData(job *api.Job) bool { return job.Meta[GuardMeta] == "true" }
 
 func sumOf(group *api.TaskGroup) *Group {
 	var sum Group

@@ -13,13 +13,14 @@ import (
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // RestoreAlone restores what Save returned into a Nomad that has lost its state, beside a ledger that has moved on. A job
-// goes on only if it isn't a batch job, and ranAt says that it had a task when Nomad started anew. RestoreAlone returns the
-// unfinished jobs that it has stopped, as NAMESPACE/JOB. The servers keep their management token.
-func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, ranAt func(nomad.JobID, time.Time) (bool, error)) (stopped []string, _ error) {
+// goes on only if it isn't a batch job, and goesOn allows it. RestoreAlone returns the unfinished jobs that it has stopped,
+// as NAMESPACE/JOB. The servers keep their management token. If the error wraps nomad.ErrUnreachable, the restore may have happened.
+func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, goesOn func(job nomad.JobID, keepsData bool, lost time.Time) (bool, error)) (stopped []string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	h, snapshot, err := s.open(saved)
@@ -41,23 +42,38 @@ func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, ranAt func(nom
 		return nil, err
 	}
 	e := &editor{oldToken: h.Token, token: token, stoppedVersion: map[nomad.JobID]any{}}
-	e.goesOn = func(job nomad.JobID) (bool, error) { return ranAt(job, started) }
+	e.goesOn = func(job nomad.JobID, keepsData bool) (bool, error) { return goesOn(job, keepsData, started) }
 	snapshot, err = rewrite(snapshot, e.edit)
 	if err != nil {
 		return nil, fmt.Errorf("read Nomad's snapshot: %w", err)
 	}
+	for _, job := range e.stopped {
+		stopped = append(stopped, job.Namespace+"/"+job.ID)
+	}
 	h.Token = token
 	if _, err := s.replace(ctx, h, snapshot); err != nil {
-		return nil, err
+		return stopped, fmt.Errorf("%w: %w", nomad.ErrUnreachable, err)
 	}
 	_, _ = s.API.Raw().Write("/v1/system/reconcile/summaries", nil, nil, write(ctx)) // they only show counts of allocations
-	return e.stopped, nil
+	return stopped, s.stopAgain(ctx, e.stopped)
+}
+
+// stopAgain dates the jobs' stops. Nomad would otherwise take them for stopped since their submission, and forget them within minutes.
+func (s *Servers) stopAgain(ctx context.Context, jobs []nomad.JobID) error {
+	for _, job := range jobs {
+		options := write(ctx)
+		options.Namespace = job.Namespace
+		if _, _, err := s.API.Jobs().Deregister(job.ID, false, options); err != nil {
+			return fmt.Errorf("%w: its state is restored, but it may soon forget the stopped jobs: %w", nomad.ErrUnreachable, err)
+		}
+	}
+	return nil
 }
 
 // ownProbe is the job that the servers submit by themselves.
 var ownProbe = nomad.JobID{Namespace: api.DefaultNamespace, ID: probeJob}
 
-// checkUnused refuses a Nomad with customers' jobs, secrets or variables, which a restore would destroy.
+// checkUnused refuses a Nomad with customers' jobs, secrets, API keys or variables, which a restore would destroy.
 func (s *Servers) checkUnused(ctx context.Context) error {
 	const refusal = "it would destroy the %s %q in the namespace %q: remove that first"
 	everywhere := query(ctx)
@@ -76,7 +92,8 @@ func (s *Servers) checkUnused(ctx context.Context) error {
 		return fmt.Errorf("list Nomad's variables: %w", err)
 	}
 	for _, v := range variables {
-		if strings.HasPrefix(v.Path, nomad.SecretsPath) || !strings.HasPrefix(v.Path, "joule/") { // the servers write the others
+		isServers := strings.HasPrefix(v.Path, "joule/") && !strings.HasPrefix(v.Path, nomad.SecretsPath) && !strings.HasPrefix(v.Path, "joule/keys/")
+		if !isServers {
 			return fmt.Errorf(refusal, "variable", v.Path, v.Namespace)
 		}
 	}
@@ -107,10 +124,10 @@ const jobKind, evaluationKind, allocationKind, versionKind, deploymentKind, toke
 // editor stops jobs in a snapshot. After the restore it would be too late, because hosts start restored allocations at once.
 type editor struct {
 	oldToken, token string
-	goesOn          func(nomad.JobID) (bool, error)
+	goesOn          func(job nomad.JobID, keepsData bool) (bool, error)
 
 	stoppedVersion map[nomad.JobID]any // nil: the job goes on
-	stopped        []string
+	stopped        []nomad.JobID
 }
 
 // edit returns the edited state, which is a header and then pairs of a kind and a record, in MessagePack.
@@ -160,13 +177,14 @@ func (e *editor) editJob(job map[string]any) error {
 	id := jobIn(job, "ID")
 	isBatch := job["Type"] == api.JobTypeBatch || job["Type"] == api.JobTypeSysbatch
 	if !isBatch {
-		goesOn, err := e.goesOn(id)
+		meta, _ := job["Meta"].(map[string]any)
+		goesOn, err := e.goesOn(id, meta[admission.GuardMeta] == "true")
 		if goesOn || err != nil {
 			return err
 		}
 	}
 	if !isBatch || job["Status"] != "dead" {
-		e.stopped = append(e.stopped, id.Namespace+"/"+id.ID)
+		e.stopped = append(e.stopped, id)
 	}
 	e.stoppedVersion[id] = job["Version"]
 	job["Stop"], job["Status"] = true, "dead"

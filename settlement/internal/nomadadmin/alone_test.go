@@ -3,6 +3,7 @@ package nomadadmin
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"reflect"
 	"slices"
 	"strings"
@@ -62,6 +63,15 @@ func createVariable(t *testing.T, s *Servers, path string) {
 	})
 }
 
+type losesSnapshots struct{}
+
+func (losesSnapshots) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Path == "/v1/operator/snapshot" {
+		return nil, errors.New("the connection broke")
+	}
+	return http.DefaultTransport.RoundTrip(r)
+}
+
 func TestRestoreAlone(t *testing.T) {
 	const oldToken, token = "11111111-1111-1111-1111-111111111111", "22222222-2222-2222-2222-222222222222"
 	old := startNomad(t, oldToken)
@@ -76,6 +86,9 @@ func TestRestoreAlone(t *testing.T) {
 		testkit.NoError(t, err)
 	}
 	awaitAllocations(t, old, "agent ended train web")
+	_, listed, err := old.API.Jobs().List(nil)
+	testkit.NoError(t, err)
+	lastSaved := listed.LastIndex
 	saved, err := old.Save(t.Context())
 	testkit.NoError(t, err)
 
@@ -84,7 +97,7 @@ func TestRestoreAlone(t *testing.T) {
 	createVariable(t, fresh, "joule/acme/certificate")
 	afterLoss := time.Now()
 	testkit.NoError(t, schedule(t.Context(), fresh.API, api.DefaultNamespace))
-	ranAt := func(job nomad.JobID, at time.Time) (bool, error) {
+	ranAt := func(job nomad.JobID, _ bool, at time.Time) (bool, error) {
 		if at.Before(beforeLoss) || at.After(afterLoss) {
 			t.Errorf("Nomad is said to have started at %v, want %v to %v", at, beforeLoss, afterLoss)
 		}
@@ -100,7 +113,7 @@ func TestRestoreAlone(t *testing.T) {
 	stranger := *fresh
 	stranger.SecretsKey = func() (string, error) { return "another key", nil }
 	refuses(&stranger, "another secrets_key_file")
-	for _, path := range []string{"joule/secrets/new", "nomad/jobs/newdb"} {
+	for _, path := range []string{"joule/secrets/new", "joule/keys/new", "nomad/jobs/newdb"} {
 		createVariable(t, fresh, path)
 		refuses(fresh, path)
 		testkit.Must(fresh.API.Variables().Delete(path, nil))
@@ -111,11 +124,18 @@ func TestRestoreAlone(t *testing.T) {
 	_, _, err = fresh.API.Jobs().Deregister("new", true, nil)
 	testkit.NoError(t, err)
 	errLedger := errors.New("the ledger can't be read")
-	if _, err := fresh.RestoreAlone(t.Context(), saved, func(nomad.JobID, time.Time) (bool, error) { return false, errLedger }); !errors.Is(err, errLedger) {
+	if _, err := fresh.RestoreAlone(t.Context(), saved, func(nomad.JobID, bool, time.Time) (bool, error) { return false, errLedger }); !errors.Is(err, errLedger) {
 		t.Fatalf("without the ledger: got %v", err)
 	}
 
-	stopped, err := fresh.RestoreAlone(t.Context(), saved, ranAt)
+	cutOff := *fresh
+	cutOff.API = testkit.Must(api.NewClient(&api.Config{Address: fresh.API.Address(), SecretID: token, HttpClient: &http.Client{Transport: losesSnapshots{}}}))
+	stopped, err := cutOff.RestoreAlone(t.Context(), saved, ranAt)
+	if !errors.Is(err, nomad.ErrUnreachable) || len(stopped) == 0 {
+		t.Fatalf("without Nomad's answer: got %v and the stopped jobs %v", err, stopped)
+	}
+
+	stopped, err = fresh.RestoreAlone(t.Context(), saved, ranAt)
 	testkit.NoError(t, err)
 	if got := fmt.Sprint(stopped); got != "[default/agent default/cron default/ended default/train default/waiting]" {
 		t.Errorf("stopped: got %s", got)
@@ -128,7 +148,11 @@ func TestRestoreAlone(t *testing.T) {
 		got, _, err := fresh.API.Jobs().Info(name, nil)
 		testkit.NoError(t, oldErr, err)
 		if name != "web" {
+			if *got.JobModifyIndex <= lastSaved {
+				t.Errorf("%s: Nomad takes it for stopped since its submission, and would forget it at once", name)
+			}
 			want.Stop, want.Status = new(true), new("dead")
+			want.Version, want.SubmitTime, want.ModifyIndex, want.JobModifyIndex = got.Version, got.SubmitTime, got.ModifyIndex, got.JobModifyIndex
 		}
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: stopped is %t and its status %s, or its definition has changed", name, *got.Stop, *got.Status)
