@@ -52,6 +52,8 @@ type Orphans struct {
 
 	// IsCutOff reports whether an allocation's node takes no work, or is purged. Package runwait gives such runs a deadline. It may be nil.
 	IsCutOff func(allocID string) bool
+
+	lastSeqs map[ledger.LeaseID]uint64 // of the leases with refused time, in the last round
 }
 
 // orphan is an open lease whose allocation doesn't run.
@@ -137,6 +139,7 @@ func (o *Orphans) round(ctx context.Context, known map[ledger.LeaseID]orphan) (m
 // allocations run again, as after a restore of Nomad.
 func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, revived []ledger.LeaseID, err error) {
 	var part []ledger.Lease
+	lastSeqs := map[ledger.LeaseID]uint64{}
 	for id, more := ledger.LeaseID(0), true; more && err == nil; {
 		part = part[:0]
 		err = o.Node.Read(ctx, func(l *ledger.Ledger) error {
@@ -156,13 +159,19 @@ func (o *Orphans) candidates(ctx context.Context) (found []ledger.Lease, revived
 			} else if part[i].Deadline != 0 && !o.waitsForHost(&part[i]) {
 				revived = append(revived, part[i].ID)
 			}
+			if part[i].Refused.WallMs > 0 {
+				lastSeqs[part[i].ID] = part[i].LastSeq
+			}
 		}
 	}
+	o.lastSeqs = lastSeqs
 	return found, revived, err
 }
 
 func (o *Orphans) waitsForHost(lease *ledger.Lease) bool {
-	isBack := o.isConnected(lease.Host) || lease.Refused.WallMs > 0 // it may reach only another server
+	// The host may reach only another server. Refused time alone proves nothing, since it can be left from an earlier outage.
+	hasReported := lease.Refused.WallMs > 0 && lease.LastSeq != o.lastSeqs[lease.ID]
+	isBack := o.isConnected(lease.Host) || hasReported
 	return !isBack && o.IsCutOff != nil && o.IsCutOff(lease.Alloc)
 }
 

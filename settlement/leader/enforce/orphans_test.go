@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -188,7 +189,28 @@ func TestAStopThroughNomadIsNotAnOperators(t *testing.T) {
 
 func TestR7_AHostThatReportsToAnotherServerIsBack(t *testing.T) {
 	o := &Orphans{Heard: func(uint32) (time.Duration, bool) { return time.Hour, true }, IsCutOff: func(string) bool { return true }}
-	if !o.waitsForHost(&ledger.Lease{}) || o.waitsForHost(&ledger.Lease{Refused: ledger.Totals{WallMs: 1}}) {
+	late := &ledger.Lease{}
+	late.ID, late.LastSeq, late.Refused.WallMs = 1, 7, 1
+	if !o.waitsForHost(&ledger.Lease{}) || o.waitsForHost(late) {
 		t.Error("want a wait until the host has reported time after the deadline")
 	}
+}
+
+func TestR7_OldRefusedTimeDoesNotEndAWait(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		w := &orphanWorld{runs: true, hostBack: 48 * time.Hour}
+		w.runForADay(t)
+		o := &Orphans{Node: w, Mirror: w, Heard: w.heard, IsCutOff: func(string) bool { return true }}
+		testkit.NoError(t, o.setDeadline(t.Context(), 1, time.Millisecond))
+		time.Sleep(time.Hour)
+		for seq := range uint64(2) {
+			late := ledger.Record{Lease: 1, Seq: seq + 1, Epoch: 1, Known: ledger.KnownAll, Active: ledger.Totals{WallMs: uint64(time.Since(w.began).Milliseconds())}}
+			testkit.Must(w.Submit(t.Context(), ledger.Envelope{Command: &ledger.UsageBatch{Host: 1, Records: []ledger.Record{late}}}))
+			for round, want := range []int{1, 0, 0} {
+				if _, revived, err := o.candidates(t.Context()); err != nil || len(revived) != want {
+					t.Fatalf("round %d after record %d lifts %d deadlines, want %d: %v", round, late.Seq, len(revived), want, err)
+				}
+			}
+		}
+	})
 }
