@@ -85,6 +85,9 @@ func (t *task) mayStore(ctx context.Context) bool {
 		return true
 	}
 	if !t.signalled.Load() { // a stopped task has no time to wait
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(t.unstopped, cancel)()
 		track.awaitVerdict(ctx)
 	}
 	return t.noteCardFault() == ""

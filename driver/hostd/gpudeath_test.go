@@ -183,6 +183,29 @@ func TestH8_ACrashOnADeadCardIsTheHosts(t *testing.T) {
 	}
 }
 
+// The probe would keep the save waiting for as long as the task has to stop.
+func TestH8_AStopEndsASavesWaitForTheProbe(t *testing.T) {
+	r := newCardRig(t)
+	req := gpuRequest(1, "GPU-a")
+	_, p := r.run(req)
+	p.ignoreKills()
+	r.says("hang nvmlDeviceGetHandleByUUID")
+	checked := make(chan error, 1)
+	go func() { checked <- r.client.CheckGPUs(t.Context(), req.ID) }()
+	lease, _ := r.srv.Lease(req.ID)
+	r.records(req, len(lease.Accepted)+5) // the check is waiting by now
+	go func() {
+		_, _ = r.client.Stop(t.Context(), req.ID, &hostapi.StopRequest{Signal: "SIGTERM", TimeoutMs: 60_000})
+	}()
+	select {
+	case err := <-checked:
+		testkit.NoError(t, err)
+	case <-time.After(slowProbeWait / 2):
+		t.Error("the stopped task's save still waits")
+	}
+	p.end(0, 0)
+}
+
 func TestH8_ResultsAreDeliveredWithoutTheCard(t *testing.T) {
 	r := newCardRig(t)
 	req := gpuRequest(1, "GPU-a")

@@ -40,6 +40,7 @@ func (t *task) hasten(told error) {
 func (t *task) stop(sig unix.Signal, timeout time.Duration) {
 	t.noteStop()
 	t.signalled.Store(true)
+	t.markStopped()
 	t.giveUp()
 	select {
 	case <-t.ready:

@@ -39,6 +39,9 @@ type task struct {
 	login       *hostapi.Login   // its job's for the image's registry: in memory alone
 	devices     []string         // UUIDs of the GPUs it holds until it has exited
 	giveUp      func()           // ends a start under way
+	// unstopped ends when signalled is set.
+	unstopped   context.Context
+	markStopped context.CancelFunc
 	// ready is closed when the start has come to an end: the task runs, or has
 	// exited, or start holds why there is no task.
 	ready    chan struct{}
@@ -103,7 +106,11 @@ type task struct {
 }
 
 func (d *daemon) newTask(rec record) *task {
+	unstopped, markStopped := context.WithCancel(context.Background())
 	return &task{
+		unstopped:   unstopped,
+		markStopped: markStopped,
+
 		d:        d,
 		id:       rec.Request.ID,
 		dir:      d.taskDir(rec.Request.ID),
