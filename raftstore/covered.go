@@ -10,7 +10,7 @@ import (
 
 // The library (v1.7.3 and v1.8.0) looks for the entry before those that a
 // leader sends in the log alone, though a snapshot may end with it. So a follower
-// that got a snapshot and the first entries behind it, and whose answer was lost,
+// that got a snapshot and the first entries after it, and whose answer was lost,
 // refuses them when they come again. And one whose log was dropped for a snapshot
 // remembers how long it was, and refuses what it doesn't find there (hashicorp/raft#697).
 //

@@ -46,7 +46,7 @@ func (in *inbound) skipSnapshotted(call *raft.AppendEntriesRequest, committed ui
 }
 
 // answerKnownSnapshot confirms a snapshot whose last entry this server has already, and reports
-// whether it has answered the call. The library would install it: it would drop the log behind
+// whether it has answered the call. The library would install it: it would drop the log after
 // the snapshot, and go back to the snapshot's state and list of servers.
 func (in *inbound) answerKnownSnapshot(call raft.RPC, snapshot *raft.InstallSnapshotRequest, down <-chan struct{}) bool {
 	// An append without entries has the main loop check the Raft term and the log, after all earlier calls.

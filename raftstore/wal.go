@@ -59,7 +59,7 @@ func asDamage(err error) error {
 // renewTail copies the newest segment's entries to a new file, which takes its place, if
 // the last process may have ended in the middle of a write. It has two reasons:
 //
-//   - Entries behind the mark may be in the page cache alone (rule P1). Raft
+//   - Entries after the mark may be in the page cache alone (rule P1). Raft
 //     acknowledges an entry that it finds in its log, without another write.
 //   - If that write filled the segment, raft-wal v0.4.2 takes the segment for full
 //     and refuses every append ("segment is sealed"), at each start again.
