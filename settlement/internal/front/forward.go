@@ -59,16 +59,12 @@ func (r *request) forward() error {
 		return err
 	}
 	proxy := &httputil.ReverseProxy{
-		Transport:     r.Transport,
+		Transport:     r,
 		FlushInterval: -1,
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.Out.URL = &url.URL{Scheme: nomad.Scheme, Host: nomad.Host, Path: r.path, RawQuery: r.query.Encode()}
 			p.Out.Host = ""
 			p.Out.Header = r.upstreamHeader(p.Out.Header)
-			p.Out.Body, p.Out.ContentLength, p.Out.TransferEncoding = http.NoBody, int64(len(r.body)), nil
-			if len(r.body) > 0 {
-				p.Out.Body = io.NopCloser(bytes.NewReader(r.body))
-			}
 		},
 		ModifyResponse: r.editResponse,
 		ErrorHandler: func(w http.ResponseWriter, in *http.Request, err error) {
@@ -78,6 +74,35 @@ func (r *request) forward() error {
 	}
 	proxy.ServeHTTP(r.out, r.in)
 	return nil
+}
+
+// RoundTrip sends the request again if Nomad refuses a token that is then replaced. A restored Nomad doesn't know the
+// tokens that were made after its backup, and the caller would take the refusal for final.
+func (r *request) RoundTrip(out *http.Request) (*http.Response, error) {
+	resp, err := r.send(out)
+	if err != nil || resp.StatusCode != http.StatusForbidden || r.token == "" {
+		return resp, err
+	}
+	r.Tenants.Refused(r.scope, r.customer.Namespace)
+	token, _ := r.Tenants.Token(out.Context(), r.scope, r.customer.Namespace) // without one, the refusal stands
+	if token == "" || token == r.token {
+		return resp, nil
+	}
+	_ = resp.Body.Close()
+	r.token = token
+	return r.send(out)
+}
+
+func (r *request) send(out *http.Request) (*http.Response, error) {
+	out = out.Clone(out.Context())
+	if r.token != "" {
+		out.Header.Set("X-Nomad-Token", r.token)
+	}
+	out.Body, out.ContentLength, out.TransferEncoding = http.NoBody, int64(len(r.body)), nil
+	if len(r.body) > 0 {
+		out.Body = io.NopCloser(bytes.NewReader(r.body))
+	}
+	return r.Transport.RoundTrip(out)
 }
 
 func (r *request) upstreamHeader(given http.Header) http.Header {
@@ -90,9 +115,6 @@ func (r *request) upstreamHeader(given http.Header) http.Header {
 	if r.editAnswer != nil {
 		header.Del("Accept-Encoding")
 	}
-	if r.token != "" {
-		header.Set("X-Nomad-Token", r.token)
-	}
 	return header
 }
 
@@ -101,9 +123,6 @@ func (r *request) editResponse(resp *http.Response) error {
 		if strings.HasPrefix(name, "Access-Control-") { // Nomad lets any web page read tasks' files
 			resp.Header.Del(name)
 		}
-	}
-	if resp.StatusCode == http.StatusForbidden {
-		r.Tenants.Refused(r.scope, r.customer.Namespace)
 	}
 	edits := r.editAnswer != nil && resp.StatusCode == http.StatusOK
 	if !edits && r.afterwards == nil {
