@@ -376,3 +376,13 @@ func oneLine(t *testing.T, m proto.Message) string {
 	}
 	return strings.Join(strings.Fields(buf.String()), " ")
 }
+
+// An earlier call or attempt of the command may have worked.
+func TestP4_AnOverloadedServerProvesNothing(t *testing.T) {
+	s := newScript(t)
+	s.directive([]string{"@fail", "Deposit", "overloaded"})
+	_, stderr, _ := s.exec(split("joule --timeout 2s deposit acme 1 --ref r --key busy"))
+	if strings.Contains(stderr, "nothing has changed") || !strings.Contains(stderr, "retry safely with --key busy") {
+		t.Errorf("got %s", stderr)
+	}
+}

@@ -244,7 +244,8 @@ func (in *Invocation) refusalHints(reason joulev1.ErrorReason) []string {
 	case joulev1.ErrorReason_ERROR_REASON_STAKE:
 		return one("`joule supplier show SUPPLIER` shows stake and what is required; joule stake add SUPPLIER AMOUNT")
 	case joulev1.ErrorReason_ERROR_REASON_OVERLOADED:
-		return one("nothing has changed: try again shortly, or raise --timeout to keep retrying for longer")
+		// The refused call has changed nothing, but an earlier call or attempt of the command may have.
+		return append(one("try again shortly, or raise --timeout to keep retrying for longer"), in.repeatHints()...)
 	case joulev1.ErrorReason_ERROR_REASON_NOT_LEADER, joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE:
 		return append([]string{"`joule status` shows the leader; try again in a few seconds; if there is no leader, `joule operator raft peers` shows which servers are missing"}, in.repeatHints()...)
 	}
