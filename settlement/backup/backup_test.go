@@ -1,14 +1,17 @@
 package backup_test
 
 import (
+	"archive/tar"
 	"bytes"
 	"compress/gzip"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 	"testing"
 
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -127,5 +130,19 @@ func reorder(blocks iter.Seq2[[]byte, error], order ...int) iter.Seq2[[]byte, er
 				return
 			}
 		}
+	}
+}
+
+// Nomad's snapshots begin with a file of the same name.
+func TestAnotherProgramsArchiveIsNotTakenForANewerBackup(t *testing.T) {
+	const meta = `{"Version":1}`
+	var file bytes.Buffer
+	zipped := gzip.NewWriter(&file)
+	archive := tar.NewWriter(zipped)
+	err := archive.WriteHeader(&tar.Header{Name: "meta.json", Size: int64(len(meta))})
+	_, writeErr := io.WriteString(archive, meta)
+	testkit.NoError(t, err, writeErr, archive.Close(), zipped.Close())
+	if _, err := backup.Verify(&file); !strings.Contains(fmt.Sprint(err), "another program's") {
+		t.Errorf("got %v", err)
 	}
 }

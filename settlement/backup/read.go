@@ -62,7 +62,10 @@ func readMeta(h *tar.Header, r io.Reader) (*Meta, error) {
 	if err := json.Unmarshal(text, m); err != nil {
 		return nil, fmt.Errorf("read backup: %s: %w", metaName, err)
 	}
-	if m.Format < formatVersion || m.Format > formatWithSettings {
+	if m.Format < formatVersion {
+		return nil, errors.New("read backup: the file is another program's, such as a snapshot of Nomad")
+	}
+	if m.Format > formatWithSettings {
 		return nil, fmt.Errorf("read backup: its format is %d, this program knows %d: upgrade it", m.Format, formatWithSettings)
 	}
 	return m, nil

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -122,6 +123,11 @@ func TestRestoringOnlyNomadsState(t *testing.T) {
 	other.mustStop(0)
 	end("stopped-before")
 	end("tried-afterwards")
+	open("newer")
+	asCustomer := must(api.NewClient(&api.Config{Address: "http://" + s.cfgs[1].Listen, Namespace: "acme"}))
+	_, _, err := asCustomer.Jobs().List(nil) // the server makes a token that the backup lacks
+	testkit.NoError(t, err)
+	mayRenewToken := time.After(10 * time.Second)
 	for _, job := range []string{"moved", "upgraded-db"} {
 		end(job)
 		open(job)
@@ -159,8 +165,12 @@ func TestRestoringOnlyNomadsState(t *testing.T) {
 	before := accounts()
 	restored, err := s.restore((s.leader()+1)%3, &joulev1.RestoreSnapshotRequest{Chunk: file, OnlyNomad: true})
 	testkit.NoError(t, err)
-	if want := []string{"acme/stopped-before", "acme/tried-afterwards", "acme/upgraded-db"}; !slices.Equal(restored.StoppedJobs, want) {
+	if want := []string{"acme/newer", "acme/stopped-before", "acme/tried-afterwards", "acme/upgraded-db"}; !slices.Equal(restored.StoppedJobs, want) {
 		t.Errorf("stopped: got %v, want %v", restored.StoppedJobs, want)
+	}
+	<-mayRenewToken
+	if _, _, err := asCustomer.Jobs().List(nil); err != nil {
+		t.Errorf("the customer's first call after the restore: %v", err)
 	}
 	for i := range s.cfgs {
 		list := must(s.api(i).ListSecrets(ctx, &joulev1.ListSecretsRequest{Customer: "acme"}))

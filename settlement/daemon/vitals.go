@@ -71,6 +71,6 @@ func (c *Config) explainFullDisk(err error) error {
 	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
 		return err
 	}
-	return fmt.Errorf("the disk of data_dir is full. Enlarge it, or free space on it, but delete nothing in %s. The server can then start again. "+
+	return fmt.Errorf("the disk of data_dir is full. Enlarge it, or free space on it, but delete nothing in %s. The server can start again with 64 MiB free. "+
 		"If a bucket or backups share the disk, see docs/guides/operator/recovery.md#a-full-disk. The failure: %w", c.DataDir, err)
 }

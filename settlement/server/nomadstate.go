@@ -83,7 +83,7 @@ func readNomadState(file *os.File) (saved []byte, _ error) {
 // restoreOnlyNomad restores Nomad's part of a verified backup of this cluster, and leaves the ledger as it is.
 func (o operatorService) restoreOnlyNomad(ctx context.Context, file *os.File, meta *backup.Meta) (*joulev1.RestoreSnapshotResponse, error) {
 	own, hasOwn := o.cfg.NomadState.(interface { // backup.NomadState is released, so it can't gain a method
-		RestoreAlone(context.Context, []byte, func(nomad.JobID, bool, time.Time) (bool, error)) ([]string, error)
+		RestoreAlone(context.Context, []byte, time.Time, func(time.Time) (map[nomad.JobID]time.Time, error)) ([]string, error)
 	})
 	if !hasOwn {
 		return nil, invalid("only_nomad: this server runs no Nomad of its own (server.hcl has no nomad_server block)")
@@ -98,13 +98,7 @@ func (o operatorService) restoreOnlyNomad(ctx context.Context, file *os.File, me
 	if err != nil {
 		return nil, err
 	}
-	goesOn := func(job nomad.JobID, keepsData bool, lost time.Time) (bool, error) {
-		if keepsData { // after an upgrade or a new start, the saved job would silently serve older data
-			return o.ranThrough(job, time.UnixMilli(meta.LedgerUnixMs), lost)
-		}
-		return o.ranThrough(job, lost, lost)
-	}
-	stopped, err := own.RestoreAlone(context.WithoutCancel(ctx), saved, goesOn)
+	stopped, err := own.RestoreAlone(context.WithoutCancel(ctx), saved, time.UnixMilli(meta.LedgerUnixMs), o.runningAt)
 	if errors.Is(err, nomad.ErrUnreachable) {
 		o.log.WarnContext(ctx, "Nomad's state may be restored", "stopped_jobs", stopped, "error", err)
 		return nil, refuse(joulev1.ErrorReason_ERROR_REASON_UNAVAILABLE,
@@ -138,17 +132,30 @@ func (o operatorService) checkOwnBackup(ctx context.Context, meta *backup.Meta) 
 	return nil
 }
 
-// ranThrough reports whether one of a job's leases was open for all of a period.
-func (s *Server) ranThrough(job nomad.JobID, from, to time.Time) (ran bool, _ error) {
-	err := s.node.ReadHere(func(l *ledger.Ledger) {
-		customer, _ := l.CustomerOfNamespace(job.Namespace)
-		known, _ := l.JobByName(customer.ID, job.ID)
-		for id := known.Last; id != 0 && !ran; id = l.PreviousOfJob(id) {
-			lease, _ := l.Lease(id)
-			ran = int64(lease.Opened) <= from.UnixMilli() && (lease.Reason == ledger.CloseNone || int64(lease.Closed) >= to.UnixMilli())
-		}
-	})
-	return ran, err
+// runningAt returns the jobs that had an open lease at some time, each with the opening of its oldest such lease.
+func (s *Server) runningAt(at time.Time) (since map[nomad.JobID]time.Time, err error) {
+	const leasesPerRead = 4096
+	when := ledger.Time(at.UnixMilli())
+	since = map[nomad.JobID]time.Time{}
+	for id, more := ledger.LeaseID(0), true; more && err == nil; {
+		err = s.node.ReadHere(func(l *ledger.Ledger) {
+			for range leasesPerRead {
+				id = l.NextLease(id)
+				var lease ledger.Lease
+				lease, more = l.Lease(id)
+				if !more {
+					return
+				}
+				customer, _ := l.CustomerByID(lease.Customer)
+				job := nomad.JobID{Namespace: customer.Namespace, ID: lease.Job}
+				wasOpen := lease.Opened <= when && (lease.Reason == ledger.CloseNone || lease.Closed >= when)
+				if wasOpen && since[job].IsZero() {
+					since[job] = time.UnixMilli(int64(lease.Opened))
+				}
+			}
+		})
+	}
+	return since, err
 }
 
 // restoreSettings takes over what a running server can of a backup's settings, and returns what the operator should know.

@@ -306,7 +306,7 @@ func restoreSnapshot(in *frame.Invocation) error {
 func writeStoppedJobs(w io.Writer, jobs []string) error {
 	text := "restored Nomad's state; the ledger is unchanged\n"
 	if len(jobs) > 0 {
-		text += "These jobs may have ended since the backup, so they are stopped. Tell their customers:\n"
+		text += "These jobs are newer than the backup, or may have changed or ended since, so they are stopped. Tell their customers:\n"
 	}
 	for _, job := range jobs {
 		text += "  " + output.Clean(job) + "\n"
@@ -322,13 +322,16 @@ func sendBackup(in *frame.Invocation, c joulev1connect.OperatorServiceClient, pa
 		return nil, frame.Invalid(err)
 	}
 	defer func() { _ = f.Close() }()
+	r := bufio.NewReaderSize(f, chunkBytes)
+	if _, err := r.Peek(1); err != nil {
+		return nil, frame.Invalidf("", "%s is no backup: it is empty, or not a file", path)
+	}
 	ctx, sent, cancel := progressing(in)
 	defer cancel()
 	s, err := c.RestoreSnapshot(ctx)
 	if err != nil {
 		return nil, in.Explain(client.Rebuild(in.CLI.String("addr"), err))
 	}
-	r := bufio.NewReaderSize(f, chunkBytes)
 	buf := make([]byte, chunkBytes)
 	for {
 		n, rerr := r.Read(buf)

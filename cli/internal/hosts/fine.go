@@ -138,6 +138,9 @@ func fineCase(in *frame.Invocation) (*joulev1.FineCase, error) {
 func fineDone(in *frame.Invocation, f *joulev1.Fine) error {
 	p := f.GetPlan()
 	what := fmt.Sprintf("fine %d of %s for %s: %s", f.GetId(), p.GetSupplier(), p.GetReason(), f.GetState())
+	if f.GetState() == "voided" {
+		return in.Done(f, 0, "%s, %s returned", what, render.Amount(render.Joule, p.GetTakenNj()))
+	}
 	if f.GetIssuedUnixMs() != 0 {
 		what += fmt.Sprintf(", %s taken of %s", render.Amount(render.Joule, p.GetTakenNj()), render.Amount(render.Joule, p.GetAmountNj()))
 	}

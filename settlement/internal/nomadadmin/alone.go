@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -17,10 +18,13 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
-// RestoreAlone restores what Save returned into a Nomad that has lost its state, beside a ledger that has moved on. A job
-// goes on only if it isn't a batch job, and goesOn allows it. RestoreAlone returns the unfinished jobs that it has stopped,
-// as NAMESPACE/JOB. The servers keep their management token. If the error wraps nomad.ErrUnreachable, the restore may have happened.
-func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, goesOn func(job nomad.JobID, keepsData bool, lost time.Time) (bool, error)) (stopped []string, _ error) {
+// RunningAt returns the jobs that had a task at some time, each with the start of its oldest such task.
+type RunningAt = func(time.Time) (map[nomad.JobID]time.Time, error)
+
+// RestoreAlone restores what Save returned at savedAt into a Nomad that has lost its state, beside a ledger that has moved on.
+// It returns the unfinished jobs that don't go on, as NAMESPACE/JOB. The servers keep their management token.
+// If the error wraps nomad.ErrUnreachable, the restore may have happened.
+func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, savedAt time.Time, runningAt RunningAt) (ended []string, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	h, snapshot, err := s.open(saved)
@@ -28,35 +32,40 @@ func (s *Servers) RestoreAlone(ctx context.Context, saved []byte, goesOn func(jo
 		return nil, err
 	}
 	if err := s.awaitNomad(ctx); err != nil {
-		return nil, fmt.Errorf("reach Nomad: %w", err)
+		return nil, fmt.Errorf("%w: %w", nomad.ErrUnreachable, err)
 	}
 	started, err := s.startedAnew(ctx, h)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkUnused(ctx); err != nil {
-		return nil, err
-	}
-	token, err := s.Token()
+	running, err := runningAt(started)
 	if err != nil {
 		return nil, err
 	}
-	e := &editor{oldToken: h.Token, token: token, stoppedVersion: map[nomad.JobID]any{}}
-	e.goesOn = func(job nomad.JobID, keepsData bool) (bool, error) { return goesOn(job, keepsData, started) }
+	own, _, err := s.API.ACLTokens().Self(query(ctx))
+	if err != nil {
+		return nil, fmt.Errorf("read Nomad's management token: %w", err)
+	}
+	e := &editor{oldToken: h.Token, token: own, savedAt: savedAt, running: running, stoppedVersion: map[nomad.JobID]any{}}
 	snapshot, err = rewrite(snapshot, e.edit)
 	if err != nil {
 		return nil, fmt.Errorf("read Nomad's snapshot: %w", err)
 	}
-	for _, job := range e.stopped {
-		stopped = append(stopped, job.Namespace+"/"+job.ID)
+	if e.hasOwnToken { // its newer key comes from a rotation
+		return nil, errNotLost
 	}
-	h.Token = token
+	if err := s.checkUnused(ctx); err != nil {
+		return nil, err
+	}
+	h.Token = own.SecretID
 	if _, err := s.replace(ctx, h, snapshot); err != nil {
-		return stopped, fmt.Errorf("%w: %w", nomad.ErrUnreachable, err)
+		return e.ended(), fmt.Errorf("%w: %w", nomad.ErrUnreachable, err)
 	}
 	_, _ = s.API.Raw().Write("/v1/system/reconcile/summaries", nil, nil, write(ctx)) // they only show counts of allocations
-	return stopped, s.stopAgain(ctx, e.stopped)
+	return e.ended(), s.stopAgain(ctx, e.stopped)
 }
+
+var errNotLost = errors.New("this Nomad hasn't lost its state since the backup was made, or is still starting")
 
 // stopAgain dates the jobs' stops. Nomad would otherwise take them for stopped since their submission, and forget them within minutes.
 func (s *Servers) stopAgain(ctx context.Context, jobs []nomad.JobID) error {
@@ -73,9 +82,11 @@ func (s *Servers) stopAgain(ctx context.Context, jobs []nomad.JobID) error {
 // ownProbe is the job that the servers submit by themselves.
 var ownProbe = nomad.JobID{Namespace: api.DefaultNamespace, ID: probeJob}
 
-// checkUnused refuses a Nomad with customers' jobs, secrets, API keys or variables, which a restore would destroy.
+func isOwn(job nomad.JobID) bool { return job.Namespace == nomad.TestCustomer || job == ownProbe }
+
+// checkUnused refuses a Nomad with customers' live jobs, secrets, API keys or variables, which a restore would destroy.
 func (s *Servers) checkUnused(ctx context.Context) error {
-	const refusal = "it would destroy the %s %q in the namespace %q: remove that first"
+	var used []string
 	everywhere := query(ctx)
 	everywhere.Namespace = api.AllNamespacesNamespace
 	jobs, _, err := s.API.Jobs().List(everywhere)
@@ -83,8 +94,8 @@ func (s *Servers) checkUnused(ctx context.Context) error {
 		return fmt.Errorf("list Nomad's jobs: %w", err)
 	}
 	for _, job := range jobs {
-		if job.Namespace != nomad.TestCustomer && (nomad.JobID{Namespace: job.Namespace, ID: job.ID}) != ownProbe {
-			return fmt.Errorf(refusal, "job", job.ID, job.Namespace)
+		if job.Status != "dead" && !isOwn(nomad.JobID{Namespace: job.Namespace, ID: job.ID}) {
+			used = append(used, fmt.Sprintf("the job %q of %s", job.ID, job.Namespace))
 		}
 	}
 	variables, _, err := s.API.Variables().List(everywhere)
@@ -94,8 +105,13 @@ func (s *Servers) checkUnused(ctx context.Context) error {
 	for _, v := range variables {
 		isServers := strings.HasPrefix(v.Path, "joule/") && !strings.HasPrefix(v.Path, nomad.SecretsPath) && !strings.HasPrefix(v.Path, "joule/keys/")
 		if !isServers {
-			return fmt.Errorf(refusal, "variable", v.Path, v.Namespace)
+			used = append(used, fmt.Sprintf("the variable %q of %s", v.Path, v.Namespace))
 		}
+	}
+	if len(used) > 0 {
+		const namedMax = 20
+		return fmt.Errorf("it would destroy what customers have made since Nomad started anew (%d in all): %s. Stop those jobs, and remove those variables",
+			len(used), strings.Join(used[:min(len(used), namedMax)], ", "))
 	}
 	return nil
 }
@@ -113,7 +129,7 @@ func (s *Servers) startedAnew(ctx context.Context, saved header) (time.Time, err
 		}
 	}
 	if len(created) == 0 {
-		return time.Time{}, errors.New("this Nomad hasn't lost its state since the backup was made, or is still starting")
+		return time.Time{}, errNotLost
 	}
 	return time.Unix(0, slices.Min(created)), nil
 }
@@ -123,11 +139,25 @@ const jobKind, evaluationKind, allocationKind, versionKind, deploymentKind, toke
 
 // editor stops jobs in a snapshot. After the restore it would be too late, because hosts start restored allocations at once.
 type editor struct {
-	oldToken, token string
-	goesOn          func(job nomad.JobID, keepsData bool) (bool, error)
+	oldToken string
+	token    *api.ACLToken // the servers' own, in the present Nomad
+	savedAt  time.Time
+	running  map[nomad.JobID]time.Time // when Nomad started anew; edit removes the snapshot's jobs, unless they are stopped there
 
+	hasOwnToken    bool
 	stoppedVersion map[nomad.JobID]any // nil: the job goes on
 	stopped        []nomad.JobID
+}
+
+// ended returns the jobs that edit has stopped, and those that were running but are newer than the snapshot.
+func (e *editor) ended() (names []string) {
+	for _, job := range slices.AppendSeq(slices.Clone(e.stopped), maps.Keys(e.running)) {
+		if !isOwn(job) {
+			names = append(names, job.Namespace+"/"+job.ID)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // edit returns the edited state, which is a header and then pairs of a kind and a record, in MessagePack.
@@ -147,22 +177,19 @@ func (e *editor) edit(state []byte) ([]byte, error) {
 			return nil, err
 		}
 		record, _ := value.(map[string]any)
-		var err error
+		e.hasOwnToken = e.hasOwnToken || kind == tokenKind && record["AccessorID"] == e.token.AccessorID
 		switch {
 		case kind == jobKind && record["Stop"] == false && jobIn(record, "ID") != ownProbe:
-			err = e.editJob(record)
+			e.editJob(record)
 		case kind == versionKind && record["Version"] == e.stoppedVersion[jobIn(record, "ID")]: // a second copy of the job
 			record["Stop"], record["Status"] = true, "dead"
 		case kind == tokenKind && record["SecretID"] == e.oldToken:
-			record["SecretID"] = e.token
+			record["SecretID"] = e.token.SecretID
 		case slices.Contains([]byte{evaluationKind, allocationKind, deploymentKind, serviceKind}, kind) && e.stoppedVersion[jobIn(record, "JobID")] != nil:
 			continue
 		default:
 			out.Write(state[begin:decoder.NumBytesRead()])
 			continue
-		}
-		if err != nil {
-			return nil, err
 		}
 		out.WriteByte(kind)
 		if err := codec.NewEncoder(out, handle).Encode(record); err != nil {
@@ -173,22 +200,23 @@ func (e *editor) edit(state []byte) ([]byte, error) {
 }
 
 // editJob stops every batch job, because the ledger doesn't show whether it has done its work since, or a schedule was ended.
-func (e *editor) editJob(job map[string]any) error {
+// It stops a service that had no task, since its customer may have stopped it. It stops a database whose tasks are all newer
+// than the snapshot: after an upgrade, the saved job would silently serve older data.
+func (e *editor) editJob(job map[string]any) {
 	id := jobIn(job, "ID")
+	since, wasRunning := e.running[id]
+	delete(e.running, id)
+	meta, _ := job["Meta"].(map[string]any)
+	mayHaveOtherData := meta[admission.GuardMeta] == "true" && since.After(e.savedAt)
 	isBatch := job["Type"] == api.JobTypeBatch || job["Type"] == api.JobTypeSysbatch
-	if !isBatch {
-		meta, _ := job["Meta"].(map[string]any)
-		goesOn, err := e.goesOn(id, meta[admission.GuardMeta] == "true")
-		if goesOn || err != nil {
-			return err
-		}
+	if !isBatch && wasRunning && !mayHaveOtherData {
+		return
 	}
-	if !isBatch || job["Status"] != "dead" {
+	if !isBatch || wasRunning || job["Status"] != "dead" {
 		e.stopped = append(e.stopped, id)
 	}
 	e.stoppedVersion[id] = job["Version"]
 	job["Stop"], job["Status"] = true, "dead"
-	return nil
 }
 
 func jobIn(record map[string]any, field string) nomad.JobID {

@@ -97,19 +97,29 @@ func TestRestoreAlone(t *testing.T) {
 	createVariable(t, fresh, "joule/acme/certificate")
 	afterLoss := time.Now()
 	testkit.NoError(t, schedule(t.Context(), fresh.API, api.DefaultNamespace))
-	ranAt := func(job nomad.JobID, _ bool, at time.Time) (bool, error) {
+	ranAt := func(at time.Time) (map[nomad.JobID]time.Time, error) {
 		if at.Before(beforeLoss) || at.After(afterLoss) {
 			t.Errorf("Nomad is said to have started at %v, want %v to %v", at, beforeLoss, afterLoss)
 		}
-		return job.ID == "web" || job.ID == "train", nil
+		running := map[nomad.JobID]time.Time{ownProbe: at}
+		for _, name := range []string{"web", "train", "newer"} {
+			running[nomad.JobID{Namespace: api.DefaultNamespace, ID: name}] = beforeLoss
+		}
+		return running, nil
 	}
 	refuses := func(s *Servers, want string) {
 		t.Helper()
-		if _, err := s.RestoreAlone(t.Context(), saved, ranAt); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := s.RestoreAlone(t.Context(), saved, beforeLoss, ranAt); !strings.Contains(fmt.Sprint(err), want) {
 			t.Fatalf("got %v, want an error with %q", err, want)
 		}
 	}
 	refuses(old, "hasn't lost its state")
+	_, _, err = old.API.Keyring().Rotate(nil, nil)
+	testkit.NoError(t, err)
+	nothingRan := func(time.Time) (map[nomad.JobID]time.Time, error) { return nil, nil }
+	if _, err := old.RestoreAlone(t.Context(), saved, beforeLoss, nothingRan); !errors.Is(err, errNotLost) {
+		t.Fatalf("after a rotation of its key: got %v", err)
+	}
 	stranger := *fresh
 	stranger.SecretsKey = func() (string, error) { return "another key", nil }
 	refuses(&stranger, "another secrets_key_file")
@@ -120,24 +130,24 @@ func TestRestoreAlone(t *testing.T) {
 	}
 	_, _, err = fresh.API.Jobs().Register(newJob("new", "service"), nil)
 	testkit.NoError(t, err)
-	refuses(fresh, `destroy the job "new"`)
-	_, _, err = fresh.API.Jobs().Deregister("new", true, nil)
+	refuses(fresh, `the job "new" of default`)
+	_, _, err = fresh.API.Jobs().Deregister("new", false, nil)
 	testkit.NoError(t, err)
 	errLedger := errors.New("the ledger can't be read")
-	if _, err := fresh.RestoreAlone(t.Context(), saved, func(nomad.JobID, bool, time.Time) (bool, error) { return false, errLedger }); !errors.Is(err, errLedger) {
+	if _, err := fresh.RestoreAlone(t.Context(), saved, beforeLoss, func(time.Time) (map[nomad.JobID]time.Time, error) { return nil, errLedger }); !errors.Is(err, errLedger) {
 		t.Fatalf("without the ledger: got %v", err)
 	}
 
 	cutOff := *fresh
 	cutOff.API = testkit.Must(api.NewClient(&api.Config{Address: fresh.API.Address(), SecretID: token, HttpClient: &http.Client{Transport: losesSnapshots{}}}))
-	stopped, err := cutOff.RestoreAlone(t.Context(), saved, ranAt)
+	stopped, err := cutOff.RestoreAlone(t.Context(), saved, beforeLoss, ranAt)
 	if !errors.Is(err, nomad.ErrUnreachable) || len(stopped) == 0 {
 		t.Fatalf("without Nomad's answer: got %v and the stopped jobs %v", err, stopped)
 	}
 
-	stopped, err = fresh.RestoreAlone(t.Context(), saved, ranAt)
+	stopped, err = fresh.RestoreAlone(t.Context(), saved, beforeLoss, ranAt)
 	testkit.NoError(t, err)
-	if got := fmt.Sprint(stopped); got != "[default/agent default/cron default/ended default/train default/waiting]" {
+	if got := fmt.Sprint(stopped); got != "[default/agent default/cron default/ended default/newer default/train default/waiting]" {
 		t.Errorf("stopped: got %s", got)
 	}
 	if got := jobsWithAllocations(t, fresh); got != "web" {

@@ -39,6 +39,9 @@ func update(l *ledger.Ledger, namespace string, run *joulev1.Run, o *observation
 			run.Attempts = append(run.Attempts, &joulev1.RunAttempt{AllocId: a.ID, Host: cut(a.NodeName, 64), Retry: retriesOf(a.job)})
 		}
 	}
+	if o.job != nil && facts.Job == runjudge.Withdrawn && len(o.allocs) == 0 {
+		recallAttempts(l, namespace, run)
+	}
 	findLeases(l, namespace, run)
 	for _, attempt := range run.Attempts {
 		facts.LeaseCauses[attempt.AllocId] = causeInLedger(l, attempt)
@@ -130,6 +133,22 @@ func describe(run *joulev1.Run, job *api.Job) {
 		word = cut(nomad.ArgText(word), room)
 		run.Command = append(run.Command, word)
 		room -= len(strconv.Quote(word)) + len(", ")
+	}
+}
+
+// recallAttempts adds the attempts that only the ledger knows. A restore of Nomad's state has dropped their allocations.
+func recallAttempts(l *ledger.Ledger, namespace string, run *joulev1.Run) {
+	customer, _ := l.CustomerOfNamespace(namespace)
+	job, _ := l.JobByName(customer.ID, run.Name)
+	known := len(run.Attempts)
+	for id := job.Last; id != 0 && len(run.Attempts) < attemptsMax; id = l.PreviousOfJob(id) {
+		lease, _ := l.Lease(id)
+		isKnown := slices.ContainsFunc(run.Attempts, func(a *joulev1.RunAttempt) bool { return a.AllocId == lease.Alloc })
+		if isKnown || int64(lease.Opened) < run.SubmittedUnixMs {
+			return
+		}
+		attempt := &joulev1.RunAttempt{AllocId: lease.Alloc, StartedUnixMs: int64(lease.Opened), Retry: run.Retries}
+		run.Attempts = slices.Insert(run.Attempts, known, attempt)
 	}
 }
 

@@ -140,6 +140,21 @@ func TestR4_ARunGoesOnIfItsSilentHostHasLostTheLease(t *testing.T) {
 	}
 }
 
+func TestARestoredRunKeepsTheAttemptsThatWereBilled(t *testing.T) {
+	l := ledgerAfter(t, &ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
+	job := runJob("j", "id")
+	job.Stop = new(true)
+	for submitted, want := range map[int64]int{1: 1, 2: 0} { // the lease was opened at 1
+		run := &joulev1.Run{Name: "j", SubmittedUnixMs: submitted}
+		for range 2 {
+			update(l, "acme", run, &observation{job: job, spec: job}, time.Now())
+		}
+		if len(run.Attempts) != want || strings.Contains(run.Detail, "before it had a host") != (want == 0) || want > 0 && run.Attempts[0].LeaseId != 1 {
+			t.Errorf("submitted at %d: got %v, want %d attempts", submitted, run, want)
+		}
+	}
+}
+
 // ledgerAfter returns a ledger with a lease for allocation a of job j, after one more command.
 func ledgerAfter(t *testing.T, last ledger.Command) *ledger.Ledger {
 	l := ledger.New()
