@@ -232,6 +232,8 @@ func (w *world) retakenFines() *world {
 	w.agree(&ledger.CreateSupplier{Name: "fined"})
 	w.enroll("fined-1", "fined").must(10)
 	w.agree(&ledger.SetOffer{Host: "fined-1", Prices: ledger.Prices{Base: usd, CPU: 4 * usd}})
+	w.do(openLease("fined-1", "checker", "given-up")).must(10)
+	w.do(&ledger.BackdateLeaseDeadline{Lease: w.l.LeaseCount(), AgoMs: 1000}, &ledger.CloseLease{Lease: w.l.LeaseCount(), Reason: ledger.CloseOperator}).must(10)
 	rate, _ := w.l.Rate()
 	tenth := usd / 10 * usd / int64(rate.NUSDPerJoule)
 	w.agree(&ledger.Bond{Supplier: "fined", Amount: ledger.NJ(7 * tenth), From: ledger.BondDeposit, Ref: "fined"})

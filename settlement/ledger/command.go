@@ -153,9 +153,11 @@ const (
 	KindClaimsRevision CommandKind = 121 // a SecondRevision to RevisionClaims
 	KindUndoRevision   CommandKind = 122 // a SecondRevision to RevisionUndo
 
+	KindBackdateLeaseDeadline CommandKind = 123
+
 	// KindLast is the highest kind that this version knows; a new command takes the next.
 	// Each extra dimension has three kinds, which dimension.Table names.
-	KindLast = max(KindUndoRevision, dimension.LastKind)
+	KindLast = max(KindBackdateLeaseDeadline, dimension.LastKind)
 )
 
 // OfUsage says whether commands of the kind are usage batches.
@@ -390,5 +392,7 @@ func descriptions() [KindLast + 1]describer {
 
 		KindClaimsRevision: variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionClaims} }},
 		KindUndoRevision:   variant{KindSecondRevision, func() Command { return &SecondRevision{Number: RevisionUndo} }},
+
+		KindBackdateLeaseDeadline: command[BackdateLeaseDeadline]{apply: (*Ledger).backdateLeaseDeadline, brief: true, needs: needsNothing},
 	}
 }

@@ -16,6 +16,22 @@ func (c *SetLeaseDeadline) Fields(f *Fields) {
 	Num(f, "ms", &c.Ms)
 }
 
+// BackdateLeaseDeadline ends the time that an open lease can be paid for AgoMs before now (rule R7). It takes back
+// nothing that was billed, and leaves an earlier deadline alone.
+type BackdateLeaseDeadline struct {
+	Lease LeaseID
+	AgoMs uint64
+}
+
+// Kind implements Command.
+func (*BackdateLeaseDeadline) Kind() CommandKind { return KindBackdateLeaseDeadline }
+
+// Fields implements Command.
+func (c *BackdateLeaseDeadline) Fields(f *Fields) {
+	Num(f, "lease", &c.Lease)
+	Num(f, "ago_ms", &c.AgoMs)
+}
+
 // LeaseDeadline is the deadline of an open lease.
 type LeaseDeadline struct {
 	Lease LeaseID
@@ -42,6 +58,22 @@ func (l *Ledger) setLeaseDeadline(c *SetLeaseDeadline) Result {
 		l.deadlines.remove(uint32(c.Lease))
 	} else {
 		l.deadlines.put(LeaseDeadline{Lease: c.Lease, Until: later(l.now, c.Ms)})
+	}
+	return Result{}
+}
+
+func (l *Ledger) backdateLeaseDeadline(c *BackdateLeaseDeadline) Result {
+	le, ok := l.leaseRow(c.Lease)
+	if !ok {
+		return l.noLease(c.Lease)
+	}
+	if le.Reason != CloseNone {
+		return refuse(CodeClosed, "lease %d has ended", c.Lease)
+	}
+	billedUntil := later(le.Opened, le.Billed.WallMs+le.Standby.WallMs+1)
+	until := max(l.now-Time(min(c.AgoMs, uint64(l.now))), billedUntil)
+	if old := l.deadlineOf(c.Lease); old == 0 || until < old {
+		l.deadlines.put(LeaseDeadline{Lease: c.Lease, Until: until})
 	}
 	return Result{}
 }

@@ -29,3 +29,26 @@ func TestU11_ALeaseIsPaidUntilItsDeadline(t *testing.T) {
 		t.Errorf("ended leases have deadlines: %+v", left)
 	}
 }
+
+func TestR7_ABackdatedDeadlineTakesNothingBack(t *testing.T) {
+	const minute, clocks = 60_000, 1100 // see above
+	for name, c := range map[string]struct{ reported, ago, want uint64 }{
+		"the host was last heard after two minutes": {minute, 8 * minute, 2 * minute},
+		"it has reported to another server":         {5 * minute, 8 * minute, 5 * minute},
+		"longer ago than there is time":             {minute, 1 << 63, minute},
+		"a later one changes nothing":               {minute, 0, 2 * minute},
+	} {
+		b := reportBench(t)
+		lease, opened := b.open("run"), b.now
+		b.wall(lease, c.reported, false)
+		b.now = opened + 10*minute
+		b.must(&ledger.BackdateLeaseDeadline{Lease: lease, AgoMs: 8 * minute})
+		b.must(&ledger.BackdateLeaseDeadline{Lease: lease, AgoMs: c.ago})
+		b.l = throughSnapshot(t, b.l)
+		b.wall(lease, 10*minute, true)
+		if got := b.lease(lease).Billed.WallMs; got < c.want || got > c.want+2*clocks {
+			t.Errorf("%s: %d ms are paid, want %d", name, got, c.want)
+		}
+		b.refused(&ledger.BackdateLeaseDeadline{Lease: lease}, ledger.CodeClosed)
+	}
+}

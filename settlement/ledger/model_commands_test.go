@@ -143,6 +143,7 @@ func (w *twins) leases() commands {
 	})
 	return commands{open, open, open, w.usage(), w.usage(), w.usage(), &ledger.TopUpLease{Lease: w.lease(), Slices: 3},
 		w.seldom(3, &ledger.SetLeaseDeadline{Lease: w.lease(), Ms: choose[uint64](w, 0, 1000, 60_000)}, w.usage()),
+		w.seldom(3, &ledger.BackdateLeaseDeadline{Lease: w.lease(), AgoMs: choose[uint64](w, 0, 1000, 1<<63)}, w.usage()),
 		&ledger.CloseLease{Lease: choose(w, w.lease(), w.oldestOpen()), Reason: choose(w, ledger.CloseOperator, ledger.CloseHostLost)}}
 }
 

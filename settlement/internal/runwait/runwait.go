@@ -126,8 +126,8 @@ func (w *Waiter) Evict(ctx context.Context, name string) (nodes int, _ error) {
 		return 0, err
 	}
 	leases, err := w.leasesOfRuns(h)
-	if err := errors.Join(err, w.endPay(ctx, leases)); err != nil {
-		w.Log.WarnContext(ctx, "a lost run may be paid for some minutes beside its replacement", "host", name, "error", err)
+	if err := errors.Join(err, w.endPay(ctx, leases), w.refuseOutage(ctx, h, leases)); err != nil {
+		w.Log.WarnContext(ctx, "a lost run may be paid for some minutes of its host's outage", "host", name, "error", err)
 	}
 	nodes, err = w.purge(ctx, h)
 	if err == nil {
@@ -343,6 +343,17 @@ func (w *Waiter) endPay(ctx context.Context, leases []ledger.LeaseID) error {
 		errs = append(errs, err) // the ledger refuses it only if the lease has ended
 	}
 	return errors.Join(errs...)
+}
+
+// refuseOutage moves the deadlines of runs that are given up back to their host's last heartbeat. endPay can come minutes
+// after that, because no host is evicted at once if many fall silent together.
+func (w *Waiter) refuseOutage(ctx context.Context, h *host, leases []ledger.LeaseID) (err error) {
+	for _, id := range leases {
+		backdate := &ledger.BackdateLeaseDeadline{Lease: id, AgoMs: uint64(w.Silent(uint32(h.id)).Milliseconds())}
+		_, failure := w.Ledger.Submit(ctx, ledger.Envelope{Key: rand.Text(), Command: backdate})
+		err = errors.Join(err, failure) // during an upgrade, older servers don't know the command
+	}
+	return err
 }
 
 // leasesOfRuns returns the open leases of a host's runs.

@@ -313,13 +313,28 @@ func TestR7_AWaitIsNotPaidIfItsRunIsGivenUp(t *testing.T) {
 				t.Errorf("%s has the deadline %d, want %d", lease.Alloc, lease.Deadline, want)
 			}
 		}
-		want := time.Now().Add(lostAfter).UnixMilli() + 1
+		lastHeard := time.Now().UnixMilli()
 		w.outage(time.Minute)
-		wantDeadline(1, want)
+		wantDeadline(1, lastHeard+lostAfter.Milliseconds()+1)
 		w.elect()
 		w.askUntil(time.Hour)
-		wantDeadline(1, want)
+		wantDeadline(1, lastHeard)
 		wantDeadline(2, 0) // rule U11 gives it one
+	})
+}
+
+// If many hosts fall silent together, the first eviction comes minutes later.
+func TestR7_AnOutageThatIsNoticedLateIsNotPaid(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		w.start("run", api.JobTypeBatch)
+		time.Sleep(15 * time.Second)
+		w.heard = time.Now()
+		time.Sleep(3 * time.Minute)
+		testkit.Must(w.waiter.Evict(t.Context(), "h"))
+		if lease, _ := w.ledger.Lease(1); int64(lease.Deadline) != w.heard.UnixMilli() {
+			t.Errorf("%d ms of the outage can be billed", int64(lease.Deadline)-w.heard.UnixMilli())
+		}
 	})
 }
 
