@@ -205,6 +205,9 @@ func (t *task) permit(ctx context.Context, p container.Proc) error {
 	if err == nil {
 		err = t.checkGrant(t.record().Grant.Resources.GPUs)
 	}
+	if err == nil { // a pull can take an hour, in which nothing reads a card that has a holder
+		err = t.d.gpus.awaitReady(ctx, t.devices)
+	}
 	if err == nil {
 		err = container.WriteSlotFile(t.dir, t.firstEpoch())
 	}

@@ -29,6 +29,8 @@ import (
 // fakeRunner runs tasks that exist in the test only. Like shims, they outlive
 // a hostd: a new one attaches to them by directory.
 type fakeRunner struct {
+	duringPull func() // may be nil
+
 	mu        sync.Mutex
 	procs     map[string]*fakeProc
 	launched  int
@@ -114,6 +116,9 @@ func (r *fakeRunner) Launch(ctx context.Context, dir, id string, _ *hostapi.Star
 	}
 	if r.launch != nil {
 		return nil, r.launch
+	}
+	if r.duringPull != nil {
+		r.duringPull()
 	}
 	r.launched++
 	p := &fakeProc{id: id, unready: r.unready, failed: r.failStart, hang: r.hang, permit: make(chan struct{}), done: make(chan struct{})}

@@ -349,6 +349,24 @@ func TestH8_ACardInItsOwnersUseIsNotSold(t *testing.T) {
 	}
 }
 
+func TestH8_ACardIsCheckedAgainAfterThePull(t *testing.T) {
+	for name, line := range map[string]string{"it is lost": "lost GPU-a", "it has a fatal error": "xid GPU-a 79", "its owner takes it": "mem GPU-a 24576 23000"} {
+		t.Run(name, func(t *testing.T) {
+			if strings.HasPrefix(line, "mem") {
+				testkit.Slow(t)
+			}
+			r := newCardRig(t)
+			r.runner.mu.Lock()
+			r.runner.duringPull = func() { r.says(line) }
+			r.runner.mu.Unlock()
+			status := testkit.Must(r.client.Start(t.Context(), gpuRequest(1, "GPU-a")))
+			if status.Exit == nil || status.Exit.StartCode != startcode.GPUWithheld || status.Pid != 0 {
+				t.Errorf("got %+v with the end %+v, want a refusal of the card", status, status.Exit)
+			}
+		})
+	}
+}
+
 func TestH8_IdleCardsAreWatched(t *testing.T) {
 	testkit.Slow(t)
 	r := newCardRig(t, "mem GPU-a 24576 0", "mem GPU-b 24576 0")

@@ -314,6 +314,9 @@ func (t *task) notStarted(cause error) {
 
 // startCodeOf says whose fault a failed start is, or returns "" if only another host can tell.
 func (c *Config) startCodeOf(cause error) startcode.Code {
+	if _, isUnfit := errors.AsType[unfitError](cause); isUnfit {
+		return startcode.GPUWithheld
+	}
 	var answer interface{ RegistryStatus() int }
 	if errors.As(cause, &answer) {
 		lacksLogin := answer.RegistryStatus() == http.StatusUnauthorized && c.Images.AuthFile == "" // else the supplier's login may have expired
