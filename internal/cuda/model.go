@@ -8,8 +8,9 @@ import (
 // Nomad can't negate a regular expression, so these patterns say which words may follow in a card's name.
 const (
 	modelStart = `(?i)\b`
-	// wholeCard allows no word that begins like "MIG", "Laptop" or "with Max-Q Design".
-	wholeCard = `\b\S*( +([^mlw ]|m[^i]|l[^a]|w[^i])\S*)*$`
+	// wholeCard allows no size of a virtual GPU, as in "A10-6Q", no "D" of a reduced edition, and no word that begins like
+	// "MIG", "Laptop" or "with Max-Q Design".
+	wholeCard = `\b(-[^0-9 ]\S*|-\d+GB|[^- ]\S*)?( +([^mlwd ]|m[^i]|l[^a]|w[^i]|d\S)\S*)*$`
 	// NoSlicePattern matches the name of any device but a MIG slice.
 	NoSlicePattern = `^\S*( +([^M ]|M[^I])\S*)*$`
 )
