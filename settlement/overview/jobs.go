@@ -28,6 +28,7 @@ type job struct {
 	cost, price int64 // of its open leases, in nUSD an hour
 	suppliers   map[ledger.SupplierID]bool
 	crashes     int // within crashWindow
+	unready     int // members of its pools whose readiness checks haven't passed
 
 	lastReason           ledger.CloseReason // of its newest lease
 	noMoney, outOfBudget bool               // another lease like the newest would be refused
@@ -106,6 +107,9 @@ func (o *Overview) workload(ctx context.Context, c ledger.Customer, visit func(*
 		j.tasks.add(p.Standby, o.isSilent(p.Host))
 		j.cost, j.price, j.suppliers[p.Supplier] = plus(j.cost, p.Cost), plus(j.price, p.Price), true
 		o.addMember(j, p)
+		if report, isMember := o.src.Witness.LastReport(p.Lease); isMember && !report.Ready {
+			j.unready++
+		}
 		if visit != nil {
 			visit(l, j, p)
 		}

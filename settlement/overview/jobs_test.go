@@ -14,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
 	"github.com/joulecloud/joule/settlement/wire"
+	"github.com/joulecloud/joule/settlement/witness"
 )
 
 func TestJobsSayHowTheyAreDoing(t *testing.T) {
@@ -203,6 +204,22 @@ func TestH8_ADeadCardIsNotTheJobsFailure(t *testing.T) {
 	for _, in := range w.l.Incidents(1, "") {
 		if got := describeMove(w.l, in, ledger.MoveTaskEnded); !strings.Contains(got, "its GPU failed") || strings.Contains(got, "in the job") {
 			t.Errorf("got %q", got)
+		}
+	}
+}
+
+func TestD4_AnAppThatNeverGetsReadyIsNotAsleep(t *testing.T) {
+	for isReady, want := range map[bool]string{true: "sleeps", false: "doesn't answer yet"} {
+		w := newWorld(t)
+		w.jobs = map[string]*nomad.Job{"web": {}}
+		w.services = []*services.Service{{Customer: "acme", Service: nomad.Service{Job: "web", Scaling: &nomad.Scaling{}}}}
+		w.gateways = []Gateway{{}}
+		holder := w.open(ledger.OpenLease{Host: "h1", Job: "web", Slots: 1})
+		member := witness.Member{Lease: w.open(ledger.OpenLease{Host: "h1", Job: "web", Slots: 1}), Ready: isReady}
+		w.do(&ledger.CloseLease{Lease: holder, Reason: ledger.CloseOperator})
+		w.o.src.Witness.Heartbeat(w.l, 1, []witness.Member{member}, time.Second)
+		if got := must(w.o.Jobs(t.Context(), "acme")).Jobs[0].Condition; got.Summary != want {
+			t.Errorf("ready: %t: got %s", isReady, show(got))
 		}
 	}
 }

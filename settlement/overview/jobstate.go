@@ -116,7 +116,7 @@ func (w *workload) judgeRunning(j *job) (_ *joulev1.Condition, code string) {
 		if down := j.groupsDown(); len(down) > 0 {
 			c.Severity, c.Summary, c.Detail = warning, "answers in part", c.Detail+"; no answer from "+few(down)
 		}
-	case j.tasks.active == 0 && j.mayIdle():
+	case j.tasks.active == 0 && j.mayIdle() && !j.hasNoReadyStandby():
 		c.Severity, c.Summary, c.Detail = idle, "sleeps", c.Detail+"; the next request wakes it"
 	default:
 		c.Severity, c.Summary = warning, "doesn't answer yet"
@@ -175,6 +175,9 @@ func (j *job) groupsDown() (names []string) {
 	slices.Sort(names)
 	return names
 }
+
+// hasNoReadyStandby reports whether the job has standbys, none of which a request could wake.
+func (j *job) hasNoReadyStandby() bool { return j.unready > 0 && j.unready >= j.tasks.standby }
 
 // mayIdle reports whether the job's size follows its users.
 func (j *job) mayIdle() bool {
