@@ -55,7 +55,9 @@ func (c *Client) StartTestTask(ctx context.Context, namespace, host string) erro
 		task.Resources.Devices = []*api.RequestedDevice{{Name: "nvidia/gpu", Count: new(uint64(1))}}
 	}
 	group := api.NewTaskGroup("test", 1).AddTask(task)
-	group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+	if !c.lacksBridgePlugin(ctx, host) {
+		group.Networks = []*api.NetworkResource{{Mode: "bridge"}}
+	}
 	group.RestartPolicy = &api.RestartPolicy{Attempts: new(0), Mode: new("fail")}
 	group.ReschedulePolicy = &api.ReschedulePolicy{Attempts: new(0), Unlimited: new(false)}
 	job := &api.Job{ID: new(TestJob(host)), Type: new(api.JobTypeBatch), Namespace: &namespace, Datacenters: []string{"*"}}
@@ -64,6 +66,17 @@ func (c *Client) StartTestTask(ctx context.Context, namespace, host string) erro
 	_, _, _ = c.api.Jobs().Deregister(*job.ID, true, opts) // there may be none
 	_, _, err := c.api.Jobs().Register(job, opts)
 	return callError(err, "start the test task")
+}
+
+// lacksBridgePlugin reports whether a host's Nomad client has found no CNI plugins. Such a host takes only tasks without a
+// bridge network, and a test with one would put it into quarantine.
+func (c *Client) lacksBridgePlugin(ctx context.Context, host string) (lacks bool) {
+	_ = c.eachNode(ctx, host, func(ctx context.Context, n *api.NodeListStub) error { // if in doubt, the test has a bridge
+		node, _, err := c.api.Nodes().Info(n.ID, (&api.QueryOptions{}).WithContext(ctx))
+		lacks = err == nil && node.Attributes["plugins.cni.version.bridge"] == ""
+		return err
+	})
+	return lacks
 }
 
 // hasFreeGPU reports whether Nomad could give a task on the host a GPU now.
