@@ -14,8 +14,8 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/events"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
+	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
-	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/exitcode"
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/sleep"
@@ -45,15 +45,15 @@ type follower struct {
 	gaveUp    bool            // no other host is left on which to try a failed start
 	isOwn     map[string]bool // by allocation: another run may have taken the job's name
 
-	attempt       *attempt // the latest that began
-	hasFiles      bool     // the last attempt that ran the command has delivered its files
-	repeated      bool     // standard output holds bytes of an earlier attempt
-	local         *localdirs.Record
-	waitingSince  time.Time
-	withdrawnAt   time.Time
-	backoff       time.Duration
-	retryAt       time.Time
-	toldOfIdleGPU bool
+	attempt      *attempt // the latest that began
+	hasFiles     bool     // the last attempt that ran the command has delivered its files
+	repeated     bool     // standard output holds bytes of an earlier attempt
+	local        *localdirs.Record
+	waitingSince time.Time
+	withdrawnAt  time.Time
+	backoff      time.Duration
+	retryAt      time.Time
+	warned       []string
 
 	mu         sync.Mutex
 	lastStatus string
@@ -124,9 +124,11 @@ func (f *follower) poll(run context.Context) error {
 			return err
 		}
 	}
-	if f.verdict.Attempt.GetGpuIdle() && !f.toldOfIdleGPU {
-		f.toldOfIdleGPU = true
-		f.printStatus("%s: %s", f.name, hostapi.EventGPUIdle.Text(""))
+	for _, warning := range render.GPUWarnings(f.record) {
+		if !slices.Contains(f.warned, warning) {
+			f.warned = append(f.warned, warning)
+			f.printStatus("%s: %s", f.name, warning)
+		}
 	}
 	ctx, cancel = context.WithTimeout(run, callTimeout) // a replaced attempt's files may have taken long
 	defer cancel()

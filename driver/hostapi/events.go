@@ -21,6 +21,8 @@ const (
 	EventSlotTaken    EventCode = "slot_taken"    // the task serves
 	EventSlotReleased EventCode = "slot_released" // the task is a standby again
 	EventGPUIdle      EventCode = "gpu_idle"      // a card hasn't been used for 5 minutes
+	EventGPUFaulty    EventCode = "gpu_faulty"    // a card has a fault that may have changed the task's results
+	EventGPUShared    EventCode = "gpu_shared"    // the machine's owner uses a card too
 	EventNotice       EventCode = "notice"        // anything else, for people to read
 )
 
@@ -37,6 +39,8 @@ var eventOpenings = map[EventCode]string{
 	EventSlotTaken:    "Active: ",
 	EventSlotReleased: "Gave its slot up",
 	EventGPUIdle:      "A GPU was idle for 5 minutes, and is billed all the same: check that the program uses CUDA on every card",
+	EventGPUFaulty:    "A GPU of the task is faulty, so check the task's results",
+	EventGPUShared:    "The machine's owner has begun to use a GPU of the task, which may run slower or lack memory",
 }
 
 // Text returns the text of an event with this code: its opening words, then rest.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/joulecloud/joule/driver/gpu"
+	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/internal/startcode"
 )
@@ -133,11 +134,11 @@ func (t *task) checkGPUFault() {
 	for _, d := range t.d.gpus.devices() {
 		found := t.d.gpus.verdict(&d)
 		if found.Verdict == gpuwatch.Doubtful && slices.Contains(t.devices, d.UUID) && t.gpuTold.CompareAndSwap(false, true) {
-			t.notify("A GPU of the task is faulty, so check the task's results. The supplier is told: " + aboutGPU(&d, found.Why))
+			t.notify(hostapi.EventGPUFaulty.Text(". The supplier is told: " + aboutGPU(&d, found.Why)))
 		}
 	}
 	track := t.gpu.Load()
 	if track != nil && track.isShared.Load() && t.sharedTold.CompareAndSwap(false, true) {
-		t.notify("The machine's owner has begun to use a GPU of the task, which may run slower or lack memory. A new start gets a free card")
+		t.notify(hostapi.EventGPUShared.Text(". A new start gets a free card"))
 	}
 }

@@ -25,10 +25,11 @@ func WasLost(a *api.AllocationListStub) bool {
 }
 
 // HadIdleGPU reports whether an allocation's host has found a card that its task doesn't use.
-func HadIdleGPU(a *api.AllocationListStub) bool {
-	return slices.ContainsFunc(taskState(a).Events, func(e *api.TaskEvent) bool {
-		return e != nil && e.Details["code"] == "gpu_idle" // hostapi.EventGPUIdle
-	})
+func HadIdleGPU(a *api.AllocationListStub) bool { return hadEvent(a, "gpu_idle") }
+
+// hadEvent takes a hostapi.EventCode.
+func hadEvent(a *api.AllocationListStub, code string) bool {
+	return slices.ContainsFunc(taskState(a).Events, func(e *api.TaskEvent) bool { return e != nil && e.Details["code"] == code })
 }
 
 func isWanted(a *api.AllocationListStub) bool {
@@ -87,6 +88,8 @@ func (f *Facts) judgeAttempt(attempt *joulev1.RunAttempt) {
 	}
 	state := taskState(a)
 	attempt.GpuIdle = attempt.GpuIdle || HadIdleGPU(a) // Nomad keeps only ten events
+	attempt.GpuFaulty = attempt.GpuFaulty || hadEvent(a, "gpu_faulty")
+	attempt.GpuShared = attempt.GpuShared || hadEvent(a, "gpu_shared")
 	hasStarted := !state.StartedAt.IsZero()
 	if hasStarted {
 		attempt.StartedUnixMs = state.StartedAt.UnixMilli()

@@ -15,7 +15,6 @@ import (
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
-	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/sleep"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -182,8 +181,8 @@ func writeRun(w io.Writer, run *joulev1.Run) error {
 	f.Add("command", "%.500s", strings.Join(words, " "))
 	f.Add("submitted", "%s", render.Moment(run.SubmittedUnixMs))
 	f.Add("cost", "%s USD", render.RoundedUp(float64(run.ChargedNusd)))
-	if slices.ContainsFunc(run.Attempts, (*joulev1.RunAttempt).GetGpuIdle) {
-		f.Add("warning", "%s", hostapi.EventGPUIdle.Text(""))
+	for _, warning := range render.GPUWarnings(run) {
+		f.Add("warning", "%s", warning)
 	}
 	if run.Files != nil {
 		f.Add("files", "%s", runjudge.DescribeFiles(run.Files, render.Moment))
@@ -283,6 +282,9 @@ func reportEndedRuns(in *frame.Invocation, runs []*joulev1.Run) error {
 		return err
 	}
 	for _, run := range runs {
+		for _, warning := range render.GPUWarnings(run) {
+			_, _ = fmt.Fprintln(in.Deps.Err, output.Clean("warning: "+run.Name+": "+warning))
+		}
 		if run.Files.GetWritesLost() {
 			_, _ = fmt.Fprintln(in.Deps.Err, output.Clean("warning: the files of "+run.Name+": "+runjudge.DescribeFiles(run.Files, render.Moment)))
 		}

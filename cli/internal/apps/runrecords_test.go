@@ -9,6 +9,9 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
+
+	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/testkit"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
@@ -61,6 +64,20 @@ func TestARecordWarnsOnceOfAnIdleGPU(t *testing.T) {
 		testkit.NoError(t, writeRun(&shown, &joulev1.Run{Name: "train", Attempts: attempts}))
 		if got := strings.Count(shown.String(), "A GPU was idle"); got != want {
 			t.Errorf("got %d warnings, want %d:\n%s", got, want, &shown)
+		}
+	}
+}
+
+func TestH8_ARunsCustomerIsToldOfADoubtfulOrSharedCard(t *testing.T) {
+	for _, code := range []hostapi.EventCode{hostapi.EventGPUFaulty, hostapi.EventGPUShared} {
+		event := &api.TaskEvent{Details: map[string]string{hostapi.EventCodeKey: string(hostapi.CodeOf(code.Text(". More words")))}}
+		alloc := &api.AllocationListStub{ID: "a", ClientStatus: api.AllocClientStatusRunning, TaskStates: map[string]*api.TaskState{"main": {Events: []*api.TaskEvent{event}}}}
+		run := &joulev1.Run{Name: "train"}
+		runjudge.Judge(run, runjudge.Facts{Job: runjudge.Live, Allocs: []*api.AllocationListStub{alloc}})
+		var shown strings.Builder
+		testkit.NoError(t, writeRun(&shown, run))
+		if strings.Count(shown.String(), "warning") != 1 || !strings.Contains(shown.String(), code.Text("")) {
+			t.Errorf("%s: got\n%s", code, &shown)
 		}
 	}
 }

@@ -329,9 +329,11 @@ type RunAttempt struct {
 	Detail        string    `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
 	ExitCode      *int32    `protobuf:"varint,9,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
 	ChargedNusd   int64     `protobuf:"varint,10,opt,name=charged_nusd,json=chargedNusd,proto3" json:"charged_nusd,omitempty"`
-	Retry         uint32    `protobuf:"varint,11,opt,name=retry,proto3" json:"retry,omitempty"`                    // the run's retries when it was placed
-	Files         *RunFiles `protobuf:"bytes,12,opt,name=files,proto3" json:"files,omitempty"`                     // absent: unknown
-	GpuIdle       bool      `protobuf:"varint,13,opt,name=gpu_idle,json=gpuIdle,proto3" json:"gpu_idle,omitempty"` // its host has reported a GPU that wasn't used for 5 minutes
+	Retry         uint32    `protobuf:"varint,11,opt,name=retry,proto3" json:"retry,omitempty"`                          // the run's retries when it was placed
+	Files         *RunFiles `protobuf:"bytes,12,opt,name=files,proto3" json:"files,omitempty"`                           // absent: unknown
+	GpuIdle       bool      `protobuf:"varint,13,opt,name=gpu_idle,json=gpuIdle,proto3" json:"gpu_idle,omitempty"`       // its host has reported a GPU that wasn't used for 5 minutes
+	GpuFaulty     bool      `protobuf:"varint,14,opt,name=gpu_faulty,json=gpuFaulty,proto3" json:"gpu_faulty,omitempty"` // its host has reported a fault of a GPU that may have changed the results
+	GpuShared     bool      `protobuf:"varint,15,opt,name=gpu_shared,json=gpuShared,proto3" json:"gpu_shared,omitempty"` // the machine's owner has used one of its GPUs too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -457,6 +459,20 @@ func (x *RunAttempt) GetGpuIdle() bool {
 	return false
 }
 
+func (x *RunAttempt) GetGpuFaulty() bool {
+	if x != nil {
+		return x.GpuFaulty
+	}
+	return false
+}
+
+func (x *RunAttempt) GetGpuShared() bool {
+	if x != nil {
+		return x.GpuShared
+	}
+	return false
+}
+
 // RunFiles says how far a run's /checkpoint, /out and writable volumes were saved, by the word of its hosts.
 type RunFiles struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -568,7 +584,7 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\tnomad_job\x18\x0f \x01(\tR\bnomadJob\x12(\n" +
 	"\x05files\x18\x10 \x01(\v2\x12.joule.v1.RunFilesR\x05filesB\f\n" +
 	"\n" +
-	"_exit_code\"\x9a\x03\n" +
+	"_exit_code\"\xd8\x03\n" +
 	"\n" +
 	"RunAttempt\x12\x19\n" +
 	"\balloc_id\x18\x01 \x01(\tR\aallocId\x12\x12\n" +
@@ -584,7 +600,11 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	" \x01(\x03R\vchargedNusd\x12\x14\n" +
 	"\x05retry\x18\v \x01(\rR\x05retry\x12(\n" +
 	"\x05files\x18\f \x01(\v2\x12.joule.v1.RunFilesR\x05files\x12\x19\n" +
-	"\bgpu_idle\x18\r \x01(\bR\agpuIdleB\f\n" +
+	"\bgpu_idle\x18\r \x01(\bR\agpuIdle\x12\x1d\n" +
+	"\n" +
+	"gpu_faulty\x18\x0e \x01(\bR\tgpuFaulty\x12\x1d\n" +
+	"\n" +
+	"gpu_shared\x18\x0f \x01(\bR\tgpuSharedB\f\n" +
 	"\n" +
 	"_exit_code\"\xa9\x01\n" +
 	"\bRunFiles\x12\"\n" +
