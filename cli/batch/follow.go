@@ -37,6 +37,7 @@ type follower struct {
 	stdin          io.Reader
 	stdout, stderr *spool
 	events         *events.Stream
+	whyHeld        func(name string) string // may be nil
 
 	record    *joulev1.Run // what the judge has found so far
 	verdict   runjudge.Verdict
@@ -54,6 +55,7 @@ type follower struct {
 	backoff      time.Duration
 	retryAt      time.Time
 	warned       []string
+	askedPlaceAt time.Time
 
 	mu         sync.Mutex
 	lastStatus string
@@ -279,6 +281,10 @@ func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) erro
 		}
 		return nil
 	}
+	if runjudge.IsHeld(job) {
+		f.printPlace()
+		return nil
+	}
 	evals, _, err := f.nomad.Jobs().Evaluations(f.name, f.queryOptions(ctx))
 	for _, e := range evals {
 		why := nomad.Missing(e.FailedTGAllocs)
@@ -293,6 +299,20 @@ func (f *follower) printPlacementFailure(ctx context.Context, job *api.Job) erro
 		break
 	}
 	return err
+}
+
+// printPlace says where a held run stands. It is silent at first, because a run may only be passing through the queue.
+func (f *follower) printPlace() {
+	const silentFor, askEvery = time.Second, 5 * time.Second
+	if time.Since(f.waitingSince) < silentFor || time.Since(f.askedPlaceAt) < askEvery {
+		return
+	}
+	f.askedPlaceAt = time.Now()
+	why := ""
+	if f.whyHeld != nil {
+		why = f.whyHeld(f.name)
+	}
+	f.printStatus("%s waits: %s", f.name, cmp.Or(why, runjudge.HeldReason))
 }
 
 // startAgain submits the dead job of a run that goes on. It backs off after a failed start, unless another host fits.

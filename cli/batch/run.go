@@ -16,6 +16,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/events"
 	"github.com/joulecloud/joule/cli/internal/jobspec"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
+	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/internal/sleep"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -31,6 +32,8 @@ const (
 // Runner runs jobs on a Nomad cluster.
 type Runner struct {
 	Events *events.Stream // may be nil
+	// WhyHeld returns the place and the reason of a run that waits for its turn, or "". It may be nil.
+	WhyHeld func(name string) string
 
 	nomad     *api.Client
 	namespace string // of jobs without one
@@ -63,6 +66,8 @@ type submission struct {
 	name  string
 	runID string // in the job's metadata
 	index uint64 // Nomad's, at the registration: this run's allocations come after it
+
+	warnings string // of the registration
 }
 
 // Submit registers the job without waiting for it, and returns its name.
@@ -70,6 +75,9 @@ func (r *Runner) Submit(ctx context.Context, s *Spec) (name string, err error) {
 	sub, err := r.submit(ctx, s)
 	if err != nil {
 		return "", err
+	}
+	if sub.warnings != "" { // nobody follows the run, so this is the only chance to say that no host fits
+		_, _ = fmt.Fprintln(r.err, output.Clean(strings.Join(strings.Fields(sub.warnings), " ")))
 	}
 	return sub.name, nil
 }
@@ -104,7 +112,7 @@ func (r *Runner) submit(ctx context.Context, s *Spec) (*submission, error) {
 	if err != nil {
 		return nil, fmt.Errorf("submit the job to Nomad: %w", err)
 	}
-	sub.index = resp.JobModifyIndex
+	sub.index, sub.warnings = resp.JobModifyIndex, resp.Warnings
 	r.Events.Emit(events.Submitted, events.Fields{"job": sub.name})
 	if s.Env[jobspec.FunctionFactsVariable] != "" {
 		r.Events.Emit(events.Function, events.Fields{"run_id": sub.runID})
@@ -210,7 +218,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	// The follower outlives ctx, to fetch what the command writes while it is stopped.
 	following, leave := context.WithCancel(context.WithoutCancel(ctx))
 	defer leave()
-	f := &follower{submission: sub, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{}),
+	f := &follower{submission: sub, abort: abort, stdin: r.in, events: r.Events, whyHeld: r.WhyHeld, local: cmp.Or(s.Local, &localdirs.Record{}),
 		stdout: newSpool(following, r.out, func(err error) { abort(writeError("standard output", err)) }),
 		stderr: newSpool(following, r.err, func(err error) { abort(writeError("standard error", err)) })}
 	ended := make(chan struct{})

@@ -117,7 +117,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	p.directory = services.New(n, p.witness, allocs, log)
 	sc.Metrics = func(srv *server.Server) http.Handler {
 		return metrics.Handler(metrics.Sources{Server: cfg.Name, Version: version, Node: n, Log: n.Store(), Cluster: agent,
-			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, CertNotAfter: cfg.certNotAfter, RefusedLeases: srv.RefusedLeases, Figures: srv.Figures,
+			Sessions: srv.Sessions, TurnedAway: srv.TurnedAway, CertNotAfter: cfg.certNotAfter, RefusedLeases: srv.RefusedLeases, Figures: srv.Figures, CustomerUse: sc.CustomerUse,
 			Moves: func() map[string]failover.Moved { return p.failover.Counts() }})
 	}
 	sc.Witness, sc.Services, sc.ServerList, sc.Membership = p.witness, p.directory, agent.ServerList, agent.Membership
@@ -133,7 +133,7 @@ func Run(ctx context.Context, cfg Config, version string, log *slog.Logger, read
 	if err := p.openMarket(&cfg, &sc); err != nil {
 		return err
 	}
-	p.tenants, err = cfg.serveTenants(&sc, n, view, p.market, p.runs, log)
+	p.tenants, p.queue, err = cfg.serveTenants(&sc, n, view, p.market, p.runs, log)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/examiner"
 	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/internal/notary"
+	"github.com/joulecloud/joule/settlement/internal/queue"
 	"github.com/joulecloud/joule/settlement/internal/reliability"
 	"github.com/joulecloud/joule/settlement/internal/revive"
 	"github.com/joulecloud/joule/settlement/internal/runs"
@@ -50,6 +51,7 @@ type parts struct {
 	starts    *reliability.Starts
 	judge     *reliability.Judge
 	runs      *runs.Records
+	queue     *queue.Queue
 	volumes   *volumes.Store // nil: the region has no bucket for them
 	gpuRounds *examiner.GPURounds
 	courier   courier.Courier
@@ -100,7 +102,7 @@ func (p *parts) background(cfg *Config) ([]func(context.Context), error) {
 	duties := []leader.Duty{p.failover.Run, scaler.Run, evictor.Run, enforcer.Run, rollouts.Run, p.directory.OpenPools, payouts.Run, notifier.Run,
 		p.server.CloseEndedLeases, p.tenants.Enforce}
 	orphans := &enforce.Orphans{Node: p.node, Mirror: p.nomad.state, Nomad: p.nomad, Heard: p.server.Heard, IsCutOff: p.nomad.state.IsCutOff, Log: p.log}
-	duties = append(duties, p.notary.SealWhenDue, orphans.Run, p.runs.Run)
+	duties = append(duties, p.notary.SealWhenDue, orphans.Run, p.runs.Run, p.queue.Run)
 	reviver := &revive.Reviver{View: p.nomad.state, Nomad: p.nomad.API(), IsCustomer: p.isActiveCustomer, Log: p.log}
 	duties = append(duties, reviver.Run)
 	duties = append(duties, p.marketDuties()...)
@@ -147,7 +149,7 @@ func (p *parts) isActiveCustomer(namespace string) (isActive bool) {
 
 func (p *parts) capacity() *capacity.Controller {
 	return capacity.New(capacity.Deps{
-		Node: p.node, Witness: p.witness, Jobs: p.nomad, Services: p.services,
+		Node: p.node, Witness: p.witness, Jobs: p.nomad, Services: p.services, MostOf: p.tenants.MostOf,
 		Demand: func(id ledger.PoolID) (capacity.Demand, bool) {
 			d, known := p.server.Demand(id)
 			return capacity.Demand{Load: capacity.Load{Now: d.Requests, Mean: d.Mean}, WebSockets: d.WebSockets, Leases: d.Leases}, known

@@ -35,6 +35,7 @@ tenants {
   quota "acme" {
     memory_mib = 1048576
     gpus       = 64
+    runs_wait  = true   # for these limits, instead of being refused
   }
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/front"
 	"github.com/joulecloud/joule/settlement/internal/market"
+	"github.com/joulecloud/joule/settlement/internal/queue"
 	"github.com/joulecloud/joule/settlement/internal/runs"
 	"github.com/joulecloud/joule/settlement/internal/tenants"
 	"github.com/joulecloud/joule/settlement/node"
@@ -30,6 +31,7 @@ type QuotaConfig struct {
 	Tasks     *int64 `hcl:"tasks,optional"`
 	MemoryMiB *int64 `hcl:"memory_mib,optional"`
 	GPUs      *int64 `hcl:"gpus,optional"`
+	RunsWait  *bool  `hcl:"runs_wait,optional"`
 }
 
 // everyCustomer labels the quota of the customers without one of their own.
@@ -84,6 +86,9 @@ func (c QuotaConfig) over(base admission.Quota) (admission.Quota, error) {
 		}
 		base.Horizon = horizon
 	}
+	if c.RunsWait != nil {
+		base.Waits = *c.RunsWait
+	}
 	for _, f := range []struct {
 		name        string
 		given, into *int64
@@ -100,16 +105,18 @@ func (c QuotaConfig) over(base admission.Quota) (admission.Quota, error) {
 }
 
 // serveTenants makes the server serve Nomad's API to customers, and returns what watches their jobs.
-func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView, m *market.Market, records *runs.Records, log *slog.Logger) (*tenants.Tenants, error) {
+func (c *Config) serveTenants(sc *server.Config, n *node.Node, client nomadView, m *market.Market, records *runs.Records, log *slog.Logger) (*tenants.Tenants, *queue.Queue, error) {
 	cfg, err := c.Tenants.read()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	t := tenants.New(cfg, c.Name, client.API(), n, log)
 	t.State = client.state
 	client.UseHostTokens(t.HostToken)
+	q := &queue.Queue{State: client.state, Market: m, Records: records, Ledger: n, QuotaOf: t.QuotaOf, Managed: t.Managed, IsUnderstood: n.AllTakeTurns, Log: log}
+	records.Explain, sc.CustomerUse = q.Explain, q.Customers
 	api := &front.Front{Tenants: t, Ledger: n, Market: m, Nomad: client.API(), Transport: client.Transport(), Log: log,
-		AllTakeLocations: n.AllTakeLocations, Enqueue: records.Enqueue}
+		AllTakeLocations: n.AllTakeLocations, Enqueue: records.Enqueue, Queue: q}
 	sc.NomadAPI, sc.SetUpNamespace, sc.TenantAlerts = api.Serve, t.SetUp, t.Alerts
-	return t, nil
+	return t, q, nil
 }

@@ -4,6 +4,7 @@
 package metrics
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/joulecloud/joule/raftstore"
+	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -45,6 +47,7 @@ type Sources struct {
 	CertNotAfter    func() time.Time                 // when the certificate between servers ends; zero: there is none
 	RefusedLeases   func() map[string]uint64         // by why
 	Figures         func() overview.Figures
+	CustomerUse     func(context.Context) ([]*joulev1.CustomerUse, error) // may be nil
 }
 
 // Handler serves the metrics of one server.
@@ -106,7 +109,7 @@ var descs = []*prometheus.Desc{descInfo, descLeader, descTerm, descLast, descCom
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range slices.Concat(descs, figureDescs) {
+	for _, d := range slices.Concat(descs, figureDescs, useDescs) {
 		ch <- d
 	}
 }
@@ -176,6 +179,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 		count(descNoLease, float64(n), why)
 	}
 	collectFigures(c.s.Figures(), gauge)
+	c.collectUse(gauge)
 	for why, n := range c.s.Moves() {
 		count(descMoves, float64(n.Times), why)
 		count(descGap, n.Gap.Seconds(), why)

@@ -106,6 +106,11 @@ func (n *Node) AllTakeOrders() bool {
 	return began || n.peers == nil || n.peers.AllApply(uint32(ledger.KindOrder))
 }
 
+// AllTakeTurns reports whether every server would release a held run as leader. That came with this kind of command.
+func (n *Node) AllTakeTurns() bool {
+	return n.peers == nil || n.peers.AllApply(uint32(ledger.KindUndoRevision))
+}
+
 // AllTakeLocations reports whether every server keeps jobs in their location. An older server can't
 // apply a log that has a host's location, so it can't lead once there is one.
 func (n *Node) AllTakeLocations() bool {

@@ -33,6 +33,7 @@ type APIKey struct {
 	Job           string // the only job that accepts it; "": all
 	PerMinute     uint32 // 0: no rate limit
 	CreatedUnixMs int64
+	CreatedBy     string // a token or login; "": unknown
 }
 
 func apiKeyError(err error) error {
@@ -50,7 +51,7 @@ func (c *Client) CreateAPIKey(ctx context.Context, namespace string, k APIKey) e
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	v := &api.Variable{Namespace: namespace, Path: apiKeysPath + k.Name,
-		Items: api.VariableItems{"sha256": hex.EncodeToString(k.Hash[:]), "job": k.Job, "per_minute": fmt.Sprint(k.PerMinute)}}
+		Items: api.VariableItems{"sha256": hex.EncodeToString(k.Hash[:]), "job": k.Job, "per_minute": fmt.Sprint(k.PerMinute), "created_by": k.CreatedBy}}
 	_, _, err := c.api.Variables().CheckedCreate(v, (&api.WriteOptions{Namespace: namespace}).WithContext(ctx))
 	if errors.As(err, new(api.ErrCASConflict)) {
 		return ErrAPIKeyExists
@@ -72,7 +73,7 @@ func (c *Client) APIKey(ctx context.Context, namespace, name string) (APIKey, er
 	if hashErr != nil || rateErr != nil || len(hash) != sha256.Size {
 		return APIKey{}, ErrNoAPIKey
 	}
-	return APIKey{Name: name, Hash: [sha256.Size]byte(hash), Job: v.Items["job"], PerMinute: uint32(rate), CreatedUnixMs: v.CreateTime / 1e6}, nil
+	return APIKey{Name: name, Hash: [sha256.Size]byte(hash), Job: v.Items["job"], PerMinute: uint32(rate), CreatedUnixMs: v.CreateTime / 1e6, CreatedBy: v.Items["created_by"]}, nil
 }
 
 // APIKeys lists a namespace's keys in alphabetical order.

@@ -21,6 +21,9 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 		if volumes := awaitedVolumes(m); volumes != "" {
 			return runjudge.QueueReason(volumes)
 		}
+		if wasHeld(m) { // its run has had its turn since, or the queue knows more
+			continue
+		}
 		if m.NodesEvaluated == 0 {
 			out = append(out, "no host in the job's datacenters and node pool takes work")
 			continue
@@ -35,6 +38,15 @@ func Missing(failed map[string]*api.AllocationMetric) string {
 		}
 	}
 	return strings.Join(slices.Compact(out), "; ")
+}
+
+func wasHeld(m *api.AllocationMetric) bool {
+	for why := range m.ConstraintFiltered {
+		if strings.Contains(why, runjudge.HeldMark) {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitedVolumes names the volumes for which a run is queued, or returns "".

@@ -29,6 +29,7 @@ type Shortlist struct {
 	Avoided []string // hosts on which a task of the group couldn't start
 	Capped  bool     // the job's price cap rules out hosts that have room
 	Located bool     // the hosts are in the job's Location
+	Held    bool     // it is empty, because the run waits for its turn
 }
 
 // Constraint returns the shortlist as Nomad takes it.
@@ -39,6 +40,9 @@ func (s *Shortlist) Constraint() *api.Constraint {
 	}
 	if s.Located {
 		entries = append(entries, locatedMark)
+	}
+	if s.Held {
+		entries = append(entries, runjudge.HeldMark)
 	}
 	entries = append(entries, slices.Sorted(slices.Values(s.Hosts))...)
 	for _, host := range s.Avoided {
@@ -59,6 +63,7 @@ func ShortlistOf(group *api.TaskGroup) *Shortlist {
 			case IsPlacement(entry):
 				s.Capped = s.Capped || entry == cappedMark
 				s.Located = s.Located || entry == locatedMark
+				s.Held = s.Held || entry == runjudge.HeldMark
 			case strings.HasPrefix(entry, avoidPrefix):
 				s.Avoided = append(s.Avoided, strings.TrimPrefix(entry, avoidPrefix))
 			default:

@@ -49,7 +49,7 @@ func apiKeyError(name string, err error) error {
 }
 
 func describeAPIKey(k *nomad.APIKey) *joulev1.ApiKey {
-	return &joulev1.ApiKey{Name: k.Name, Job: k.Job, RequestsPerMinute: k.PerMinute, CreatedUnixMs: k.CreatedUnixMs}
+	return &joulev1.ApiKey{Name: k.Name, Job: k.Job, RequestsPerMinute: k.PerMinute, CreatedUnixMs: k.CreatedUnixMs, CreatedBy: k.CreatedBy}
 }
 
 func checkNewAPIKey(r *joulev1.CreateApiKeyRequest) error {
@@ -85,7 +85,8 @@ func (s *Server) CreateApiKey(ctx context.Context, r *joulev1.CreateApiKeyReques
 		return nil, invalid("name: customer %q has %d API keys, which is the limit: revoke one first", r.Customer, len(existing))
 	}
 	secret := apiKeyPrefix + strings.ToLower(rand.Text())
-	k := nomad.APIKey{Name: r.Name, Hash: sha256.Sum256([]byte(secret)), Job: r.Job, PerMinute: r.RequestsPerMinute, CreatedUnixMs: s.now().UnixMilli()}
+	k := nomad.APIKey{Name: r.Name, Hash: sha256.Sum256([]byte(secret)), Job: r.Job, PerMinute: r.RequestsPerMinute, CreatedUnixMs: s.now().UnixMilli(),
+		CreatedBy: callerOf(ctx).id.Name}
 	if err := s.cfg.APIKeys.CreateAPIKey(ctx, namespace, k); err != nil {
 		return nil, apiKeyError(r.Name, err)
 	}

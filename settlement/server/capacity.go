@@ -41,6 +41,12 @@ func (s *Server) GetCapacity(ctx context.Context, _ *joulev1.GetCapacityRequest)
 		return nil, fromNomad(err)
 	}
 	out := &joulev1.GetCapacityResponse{}
+	if s.cfg.CustomerUse != nil {
+		out.Customers, err = s.cfg.CustomerUse(ctx)
+		if err != nil {
+			return nil, fromNomad(err)
+		}
+	}
 	if err := s.node.Read(ctx, func(l *ledger.Ledger) error {
 		for _, c := range s.sumCapacity(l, nodes) {
 			out.Hosts = append(out.Hosts, &joulev1.CapacityOfHosts{Class: className(c.class), Supplier: names{l}.supplier(c.supplier), Hosts: c.hosts, Closed: c.closed,

@@ -108,6 +108,7 @@ type Config struct {
 	Volumes     *volumes.Store                                                        // nil: the region has no bucket for volumes
 	EndedRuns   func(ctx context.Context, namespace string) ([]nomad.EndedRun, error) // nil: nobody is told of them
 	Runs        RunRecords                                                            // nil: it keeps no records of runs
+	CustomerUse func(context.Context) ([]*joulev1.CustomerUse, error)                 // nil: it is unknown
 	NewHosts    NewHosts
 	Courier     courier.Courier
 	Drainer     Drainer

@@ -57,7 +57,9 @@ func accessCommand(b *frame.Builder) *cli.Command {
 				if err != nil {
 					return err
 				}
-				return in.Done(resp, 0, "the access of %s is revoked", in.Arg(0))
+				err = in.Done(resp, 0, "the access of %s is revoked", in.Arg(0))
+				hintLeftovers(in, resp.GetPerson())
+				return err
 			},
 		}),
 		b.Command(frame.Leaf{

@@ -1,20 +1,24 @@
 package admin
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/cli/output"
+	"github.com/joulecloud/joule/internal/durations"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
 func capacityCommand(b *frame.Builder) *cli.Command {
 	return b.Command(frame.Leaf{
-		Name: "capacity", Usage: "show total and free capacity, and work that can't be placed",
+		Name: "capacity", Usage: "show total and free capacity, each customer's use, and work that waits",
 		Description: "Grouped by class and supplier, as Nomad counts it: reserved cores count as taken even when they are idle.",
 		Run:         showCapacity,
 	})
@@ -48,7 +52,7 @@ func showCapacity(in *frame.Invocation) error {
 				first = []string{"", "", "", ""}
 			}
 		}
-		if err := t.Write(w); err != nil || len(resp.GetUnplaced()) == 0 {
+		if err := errors.Join(t.Write(w), writeCustomerUse(w, resp.GetCustomers())); err != nil || len(resp.GetUnplaced()) == 0 {
 			return err
 		}
 		if _, err := fmt.Fprintln(w); err != nil {
@@ -64,4 +68,20 @@ func showCapacity(in *frame.Invocation) error {
 		err = in.Incomplete("more work waits for a host: `nomad eval list -namespace '*' -status blocked` shows all")
 	}
 	return err
+}
+
+func writeCustomerUse(w io.Writer, uses []*joulev1.CustomerUse) error {
+	if len(uses) == 0 {
+		return nil
+	}
+	t := render.ReportTable([]string{"customer"}, "TASKS", "MHZ", "GIB", "GPUS", "WAITING RUNS", "LONGEST WAIT")
+	for _, use := range uses {
+		longest := "-"
+		if use.WaitingRuns > 0 {
+			longest = durations.Rough(time.Duration(use.LongestWaitMs) * time.Millisecond)
+		}
+		t.Row(use.Customer, fmt.Sprint(use.Tasks), fmt.Sprint(use.CpuMhz), fmt.Sprintf("%.1f", float64(use.MemoryMib)/1024), fmt.Sprint(use.Gpus), fmt.Sprint(use.WaitingRuns), longest)
+	}
+	_, _ = fmt.Fprintln(w) // the table's write fails too
+	return t.Write(w)
 }

@@ -3,10 +3,12 @@ package apps
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/joulecloud/joule/cli/app"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/internal/cuda"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -84,6 +86,9 @@ func fitRun(in *frame.Invocation, o *frame.JobOptions) error {
 		in.Hint("%s", image.Warning)
 	}
 	if err != nil { // hosts may have the access that this machine lacks, and report a missing image at no cost
+		if missing, ok := errors.AsType[*app.Error](err); ok && missing.Exit == frame.ExitNotFound {
+			in.Hint("the registry has no image %s, so the run will fail unless the hosts have access that this machine lacks", o.Image)
+		}
 		if image.Warning != "" && !strings.Contains(o.Image, "@") {
 			in.Hint("the host will resolve the tag itself; if it can't either, it may run an older image with that tag")
 		}

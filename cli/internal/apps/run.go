@@ -143,6 +143,7 @@ func runJob(in *frame.Invocation) error {
 		prepareCall(in, &o)
 	}
 	o.Events = in.Events
+	o.WhyHeld = func(name string) string { return whyHeld(in, name) }
 	o.Nomad, err = in.NomadConfig()
 	if err != nil {
 		return err

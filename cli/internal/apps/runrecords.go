@@ -99,6 +99,19 @@ func (r *runRecords) current(name string, withJob bool) (runs []*joulev1.Run, _ 
 	return runs, nil
 }
 
+// whyHeld returns the place and the reason of a run that waits for its turn, or "" if the servers don't say.
+func whyHeld(in *frame.Invocation, name string) string {
+	records, err := dialRuns(in)
+	if err != nil {
+		return ""
+	}
+	found, _ := records.list(&joulev1.ListRunsRequest{Name: name}, 1)
+	if len(found.GetRuns()) == 0 || found.Runs[0].State != joulev1.RunWaiting {
+		return ""
+	}
+	return found.Runs[0].Detail
+}
+
 func noSuchRun(name string) error {
 	return frame.Failf(frame.ExitNotFound, hintRuns, "no run has the name or label %q", frame.Short(name))
 }
@@ -179,7 +192,7 @@ func writeRun(w io.Writer, run *joulev1.Run) error {
 	f := &output.Fields{}
 	f.Add(output.Clean(run.Name), "%s", stateText(run))
 	f.Add("command", "%.500s", strings.Join(words, " "))
-	f.Add("submitted", "%s", render.Moment(run.SubmittedUnixMs))
+	f.Add("submitted", "%s", strings.TrimSuffix(render.Moment(run.SubmittedUnixMs)+" by "+run.Submitter, " by "))
 	f.Add("cost", "%s USD", render.RoundedUp(float64(run.ChargedNusd)))
 	for _, warning := range render.GPUWarnings(run) {
 		f.Add("warning", "%s", warning)

@@ -34,6 +34,8 @@ type JobOptions struct {
 	Nomad  *api.Config // where the job is submitted
 	Detach bool
 	Events *events.Stream // gets the command's output too; may be nil
+	// WhyHeld is as in batch.Runner.
+	WhyHeld func(name string) string
 }
 
 // JobSpec has the fields of batch.Spec, but is a type of its own: both are released.

@@ -13,6 +13,14 @@ type Quota struct {
 	Horizon time.Duration // the customer's money must pay for that long; 0: money sets no bound
 
 	Tasks, MemoryMiB, GPUs int64
+	// Waits makes a run wait that would exceed these limits, instead of refusing it.
+	Waits bool
+}
+
+// Allows reports whether there is room for more beside what is used. A limit on something that more doesn't need is no obstacle.
+func (q *Quota) Allows(used, more Room) bool {
+	after := used.Plus(more)
+	return after.Tasks <= q.Tasks && after.MemoryMiB <= q.MemoryMiB && (after.GPUs <= q.GPUs || more.GPUs == 0)
 }
 
 // DefaultQuota lets the money decide.

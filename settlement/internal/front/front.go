@@ -39,6 +39,7 @@ type Front struct {
 	Tenants   *tenants.Tenants
 	Ledger    tenants.Ledger
 	Market    Market
+	Queue     Queue
 	Nomad     *api.Client       // sends the server's own token
 	Transport http.RoundTripper // to Nomad; adds no token
 	Log       *slog.Logger
@@ -54,6 +55,12 @@ type Front struct {
 type Market interface {
 	Place(ctx context.Context, job *api.Job) error
 	PlaceForPlan(ctx context.Context, job *api.Job) error
+}
+
+// Queue makes runs take turns.
+type Queue interface {
+	IsNewRun(ctx context.Context, job *api.Job) (bool, error)
+	Submit(ctx context.Context, job *api.Job, submitter string, isNewRun bool) (isHeld bool, warning string, _ error)
 }
 
 // statusError is a refusal with its HTTP status. The nomad CLI shows its text.
@@ -115,7 +122,7 @@ func (f *Front) serve(w http.ResponseWriter, r *http.Request, who Caller) error 
 	if err := f.Tenants.Managed(r.Context()); err != nil {
 		return err
 	}
-	req := &request{Front: f, in: r, out: w, path: r.URL.Path, query: r.URL.Query(), id: id, scope: cmp.Or(matched.scope, tenants.AllOfNamespace)}
+	req := &request{Front: f, in: r, out: w, path: r.URL.Path, query: r.URL.Query(), id: id, caller: who.Name, scope: cmp.Or(matched.scope, tenants.AllOfNamespace)}
 	if err := req.cleanQuery(); err != nil {
 		return err
 	}
@@ -180,6 +187,9 @@ type request struct {
 	received []byte   // the caller's body
 	warnings []string // see warn
 
+	isNewRun bool // see Queue
+
+	caller   string
 	customer ledger.Customer // zero on a public route
 	scope    tenants.Scope
 	token    string // Nomad's, for the customer's namespace

@@ -51,8 +51,8 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 		return err
 	}
 	job.Namespace, job.Region = &r.customer.Namespace, nil
-	job.ParentID, job.Dispatched, job.Payload = nil, false, nil              // only Nomad makes runs of a job
-	quotaErr := r.Tenants.CheckQuota(r.in.Context(), r.customer, job, false) // it brings the mirror of Nomad up to date
+	job.ParentID, job.Dispatched, job.Payload = nil, false, nil // only Nomad makes runs of a job
+	quotaErr := r.checkQuota(job)                               // it brings the mirror of Nomad up to date
 	if quotaErr != nil && !lacksFunds(quotaErr) {
 		return quotaErr
 	}
@@ -60,6 +60,17 @@ func (r *request) admit(job *api.Job, write api.WriteRequest) error {
 		return err
 	}
 	return quotaErr
+}
+
+func (r *request) checkQuota(job *api.Job) (err error) {
+	r.isNewRun, err = r.Queue.IsNewRun(r.in.Context(), job)
+	if err != nil {
+		return err
+	}
+	if r.isNewRun {
+		return r.Tenants.CheckNewRun(r.in.Context(), r.customer, job)
+	}
+	return r.Tenants.CheckQuota(r.in.Context(), r.customer, job, false)
 }
 
 // checkLocation refuses a location that is invalid, or that an older server would ignore as leader.
@@ -112,10 +123,10 @@ func register(r *request) error {
 	if err := r.admit(req.Job, req.WriteRequest); err != nil {
 		return err
 	}
-	if err := r.Market.Place(r.in.Context(), req.Job); err != nil {
+	if err := r.Enqueue(r.in.Context(), req.Job); err != nil {
 		return err
 	}
-	if err := r.Enqueue(r.in.Context(), req.Job); err != nil {
+	if err := r.placeOrHold(req.Job); err != nil {
 		return err
 	}
 	if err := r.guardChange(*req.Job.ID, req.Job); err != nil {
@@ -124,6 +135,18 @@ func register(r *request) error {
 	req.WriteRequest, req.PolicyOverride = api.WriteRequest{}, false
 	r.path = "/v1/jobs" // in job/ID, Nomad could take the ID's end for another route
 	return r.encode(req)
+}
+
+// placeOrHold leaves the placement of a held run to its turn.
+func (r *request) placeOrHold(job *api.Job) error {
+	isHeld, warning, err := r.Queue.Submit(r.in.Context(), job, r.caller, r.isNewRun)
+	if warning != "" {
+		r.warn(warning)
+	}
+	if isHeld || err != nil {
+		return err
+	}
+	return r.Market.Place(r.in.Context(), job)
 }
 
 // copyCounts does what PreserveCounts asks of Nomad, so that the quota sees the counts that will apply.

@@ -58,7 +58,7 @@ func (m *Market) Place(ctx context.Context, job *api.Job) error {
 		return err
 	}
 	copyPlacement(job, stored)
-	err = m.place(ctx, job, stored != nil)
+	err = m.place(ctx, job, stored != nil, nil)
 	if err != nil && nomad.IsLocated(job) { // Nomad alone would put it anywhere
 		return err
 	}
@@ -119,7 +119,8 @@ func isNotFound(err error) bool {
 	return ok && answer.StatusCode() == http.StatusNotFound
 }
 
-func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
+// place keeps the job off the barred hosts, unless it fits on no other.
+func (m *Market) place(ctx context.Context, job *api.Job, exists bool, barred []string) error {
 	var updates map[string]*api.DesiredUpdates
 	var allocs []*api.AllocationListStub
 	if exists {
@@ -145,7 +146,7 @@ func (m *Market) place(ctx context.Context, job *api.Job, exists bool) error {
 		if err != nil {
 			return err
 		}
-		g.spoilers = spoilersOf(g, m.state)
+		g.spoilers = append(spoilersOf(g, m.state), barred...)
 		change := &api.DesiredUpdates{}
 		if updates[*group.Name] != nil {
 			change = updates[*group.Name]

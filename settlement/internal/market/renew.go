@@ -56,8 +56,8 @@ func (m *Market) renew(ctx context.Context, key nomad.JobID, change renewal) err
 	return m.register(ctx, job)
 }
 
-// renewable reads a job, and returns nil unless a new version would do nothing but move its placement.
-func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, error) {
+// read returns nil if Nomad has no such job.
+func (m *Market) read(ctx context.Context, key nomad.JobID) (*storedJob, error) {
 	job := &storedJob{}
 	_, err := m.nomad.Raw().Query("/v1/job/"+url.PathEscape(key.ID), &job.raw, query(ctx, key.Namespace))
 	if isNotFound(err) {
@@ -69,9 +69,18 @@ func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, er
 	if err != nil {
 		return nil, err
 	}
+	return job, nil
+}
+
+// renewable reads a job, and returns nil unless a new version would do nothing but move its placement.
+func (m *Market) renewable(ctx context.Context, key nomad.JobID) (*storedJob, error) {
+	job, err := m.read(ctx, key)
+	if job == nil {
+		return nil, err
+	}
 	isRun := job.ParentID != nil && *job.ParentID != ""
 	hasList := methodOf(job.Job) == byShortlist || nomad.StartsLocatedRuns(job.Job)
-	isQueued := job.Meta[runjudge.QueuedMeta] != "" // a new version would lose its place
+	isQueued := job.Meta[runjudge.QueuedMeta] != "" || runjudge.IsHeld(job.Job) // a new version would lose its place, or end its wait
 	if *job.Stop || isRun || isQueued || !hasList || !slices.ContainsFunc(job.TaskGroups, isSteered) {
 		return nil, nil
 	}

@@ -75,6 +75,9 @@ func (s *Steering) Run(ctx context.Context) {
 func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err error) {
 	spoiled, retriedAt := s.countSpoiled(), time.Now()
 	still := map[string]*backoff{}
+	all := len(evals)
+	evals = slices.DeleteFunc(evals, func(e *api.Evaluation) bool { return s.isHeld(ctx, e) })
+	runsWait := len(evals) < all
 	for _, eval := range evals {
 		b := s.blocked[eval.ID]
 		if b == nil {
@@ -100,7 +103,11 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 			if changed || err != nil {
 				return changed, err
 			}
-			return s.Market.unblock(g, nodes)
+			changed, err = s.Market.unblock(g, nodes)
+			if changed || err != nil || !runsWait {
+				return changed, err
+			}
+			return s.Market.listBusyHosts(g, nodes)
 		}))
 		if time.Since(retriedAt) >= roundEvery { // a run's failed start can't wait for a long queue
 			err = errors.Join(err, s.retry(ctx))
@@ -109,6 +116,12 @@ func (s *Steering) unblock(ctx context.Context, evals []*api.Evaluation) (err er
 	}
 	s.blocked = still
 	return err
+}
+
+func (s *Steering) isHeld(ctx context.Context, e *api.Evaluation) bool {
+	state := s.Market.state
+	spec, err := state.Spec(ctx, state.Job(nomad.JobID{Namespace: e.Namespace, ID: e.JobID}))
+	return err == nil && spec.IsHeld()
 }
 
 // countSpoiled counts each namespace's pairs of a host and an image that has failed there. Only a new pair is news for waiting jobs.

@@ -161,6 +161,8 @@ type Spec struct {
 	IsQueued  bool          // see runjudge.QueuedMeta
 	Located   bool          // it has a nomad.Location, and starts runs that inherit its hosts
 	Index     uint64        // Nomad's, when this definition was registered
+
+	Waiting *Waiting // nil unless it is a run or a service with one group, or is held
 }
 
 func jobOf(j *api.Job) *Job {
@@ -171,7 +173,8 @@ func jobOf(j *api.Job) *Job {
 		version: jobVersion{*j.JobModifyIndex, *j.SubmitTime},
 		spec: &Spec{Demand: admission.Demand(j), KeepsData: admission.KeepsData(j), Services: nomad.ServingGroups(j),
 			IsRun: j.Meta[nomad.RunMeta] != "", IsQueued: j.Meta[runjudge.QueuedMeta] != "", Images: ImagesOf(j),
-			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Located: nomad.StartsLocatedRuns(j), Index: *j.JobModifyIndex},
+			Program: nomad.ProgramOf(j), HasInput: j.Meta[nomad.HasInputMeta] != "", Located: nomad.StartsLocatedRuns(j), Index: *j.JobModifyIndex,
+			Waiting: WaitingOf(j)},
 	}
 }
 

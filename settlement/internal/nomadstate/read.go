@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/cuda"
+	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -192,7 +193,18 @@ func (m *Mirror) Unplaced(ctx context.Context) ([]nomad.Unplaced, error) {
 	if err := m.Sync(ctx); err != nil {
 		return nil, err
 	}
-	return m.client.UnplacedOf(ctx, m.Blocked()), nil
+	var held []nomad.Unplaced
+	var others []*api.Evaluation
+	for _, e := range m.Blocked() {
+		spec, _ := m.Spec(ctx, m.Job(jobIDOf(e))) // without it, Nomad's own reason will do
+		if spec == nil || !spec.IsHeld() || spec.IsQueued {
+			others = append(others, e)
+			continue
+		}
+		held = append(held, nomad.Unplaced{Namespace: e.Namespace, Job: e.JobID, Group: spec.Waiting.Need.Group, Count: 1,
+			Why: runjudge.HeldReason, Advice: "`joule runs` shows its place, and why it waits."})
+	}
+	return append(m.client.UnplacedOf(ctx, others), held...), nil
 }
 
 // SetAsides is nomad.Client.SetAsides, answered from the mirror.

@@ -37,6 +37,9 @@ type Ledger interface {
 
 // Records is safe for concurrent use. Its errors wrap nomad.ErrForbidden or nomad.ErrUnreachable, or are the ledger's.
 type Records struct {
+	// Explain gives the runs that wait for their turn their places and reasons. It may be nil, and must be set before any call.
+	Explain func(ctx context.Context, namespace string, runs []*joulev1.Run)
+
 	store  store
 	nomad  *api.Client
 	ledger Ledger
@@ -83,7 +86,16 @@ func (r *Records) List(ctx context.Context, namespace string, req *joulev1.ListR
 	for _, run := range out.Runs {
 		run.Detail = detailInQueue(run, writers) // not in the record, because it changes with other runs
 	}
+	if r.Explain != nil {
+		r.Explain(ctx, namespace, out.Runs)
+	}
 	return out, err
+}
+
+// HasEnded reports whether the run of a dead job gets no further attempt.
+func (r *Records) HasEnded(ctx context.Context, job nomad.JobID) (bool, error) {
+	found, err := r.refresh(ctx, job, nil)
+	return found.end != nil || found.settled, err
 }
 
 // find returns the records of a job. Failing that, it returns those with that label, or else those of labelled jobs

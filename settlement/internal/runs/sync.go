@@ -325,6 +325,9 @@ func (r *Records) whyUnplaced(ctx context.Context, id nomad.JobID, job *api.Job)
 	if why := runjudge.QueueReason(job.Meta[runjudge.QueuedMeta]); why != "" {
 		return why
 	}
+	if runjudge.IsHeld(job) {
+		return runjudge.HeldReason
+	}
 	evaluations, _, _ := r.nomad.Jobs().Evaluations(id.ID, query(ctx, id.Namespace)) // the record can do without a reason
 	for _, e := range evaluations {
 		if why := nomad.Missing(e.FailedTGAllocs); why != "" && e.ModifyIndex >= *job.JobModifyIndex {

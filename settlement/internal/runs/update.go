@@ -119,10 +119,12 @@ func retriesOf(job *api.Job) uint32 {
 
 // describe fills in what a job says of its run.
 func describe(run *joulev1.Run, job *api.Job) {
+	const submitterBytesMax = 128
 	run.Label, run.Retries = nomad.LabelOf(run.Name), max(run.Retries, retriesOf(job))
 	if run.SubmittedUnixMs == 0 {
-		run.SubmittedUnixMs = time.Unix(0, *job.SubmitTime).UnixMilli()
+		run.SubmittedUnixMs = runjudge.SubmittedAt(job).UnixMilli()
 	}
+	run.Submitter = cut(job.Meta[runjudge.SubmitterMeta], submitterBytesMax)
 	image, command := nomad.CommandOf(job.TaskGroups[0].Tasks[0]) // Nomad accepts no job without a task
 	run.Image, run.Command = cut(nomad.ArgText(image), detailBytesMax), nil
 	room := commandBytesMax

@@ -12,6 +12,7 @@ import (
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
+	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 // jobsMax bounds a customer's live jobs, since even a job without tasks takes room in Nomad's servers.
@@ -20,6 +21,23 @@ const jobsMax = 10_000
 // CheckQuota returns an *admission.Refusal unless the customer may run the job, in place of the version that
 // runs now. With another set, the job comes on top of that. A change that reserves no more always passes.
 func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Job, another bool) error {
+	return t.checkQuota(ctx, c, job, another, false)
+}
+
+// CheckNewRun is CheckQuota for a run that the queue is about to take. If the quota makes runs wait, it only has to allow this run by itself.
+func (t *Tenants) CheckNewRun(ctx context.Context, c ledger.Customer, job *api.Job) error {
+	return t.checkQuota(ctx, c, job, false, t.QuotaOf(c.Name).Waits)
+}
+
+// QuotaOf returns a customer's quota.
+func (t *Tenants) QuotaOf(customer string) admission.Quota {
+	if quota, own := t.Quotas[customer]; own {
+		return quota
+	}
+	return t.Quota
+}
+
+func (t *Tenants) checkQuota(ctx context.Context, c ledger.Customer, job *api.Job, another, waits bool) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if c.Status != ledger.CustomerActive {
@@ -28,7 +46,8 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if err := t.State.Sync(ctx); err != nil {
 		return err
 	}
-	reserved, jobs, err := t.reservedByJob(ctx, c.Namespace)
+	quota := t.QuotaOf(c.Name)
+	reserved, jobs, err := t.reservedByJob(ctx, c.Namespace, !quota.Waits)
 	if err != nil {
 		return err
 	}
@@ -50,12 +69,8 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if jobs >= jobsMax {
 		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("you have %d jobs that run or wait, which is the limit", jobs)}
 	}
-	quota, own := t.Quotas[c.Name]
-	if !own {
-		quota = t.Quota
-	}
 	for _, group := range job.TaskGroups {
-		if s := group.Scaling; s != nil && s.Max != nil && *s.Max > quota.Tasks {
+		if s := group.Scaling; s != nil && s.Max != nil && *s.Max > quota.Tasks && !quota.Waits { // see MostOf
 			return &admission.Refusal{Field: "scaling.max", Why: fmt.Sprintf("your quota is %d tasks (got %d)", quota.Tasks, *s.Max)}
 		}
 	}
@@ -63,12 +78,49 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if err != nil {
 		return err
 	}
+	if waits {
+		others = admission.Room{}
+	}
 	err = admission.CheckQuota(others.Plus(demand), quota, funds)
 	return admission.ExplainUnusable(err, c.PayIn == ledger.JOULE, unusable)
 }
 
+// MostOf returns how many of want allocations a service may scale up to. A quota that makes runs wait also holds back the workers of
+// maps and apps, which would otherwise take all of it. One allocation is always allowed, so that a sleeping app wakes.
+func (t *Tenants) MostOf(ctx context.Context, job nomad.JobID, want int) (int, error) {
+	var customer ledger.Customer
+	err := t.ledger.ReadHere(func(l *ledger.Ledger) { customer, _ = l.CustomerOfNamespace(job.Namespace) })
+	quota := t.QuotaOf(customer.Name)
+	if err != nil || customer.ID == 0 || !quota.Waits {
+		return want, err
+	}
+	if err := t.State.Sync(ctx); err != nil {
+		return 0, err
+	}
+	spec, err := t.State.Spec(ctx, t.State.Job(job))
+	if err != nil || spec.Waiting == nil {
+		return want, err
+	}
+	reserved, _, err := t.reservedByJob(ctx, job.Namespace, false)
+	if err != nil {
+		return 0, err
+	}
+	delete(reserved, job.ID)
+	var used admission.Room
+	for _, room := range reserved {
+		used = used.Plus(room)
+	}
+	most := 0
+	for most < want && quota.Allows(used, spec.Waiting.Each) {
+		used = used.Plus(spec.Waiting.Each)
+		most++
+	}
+	return max(most, 1), nil
+}
+
 // reservedByJob returns the room that each of a customer's jobs has or is about to get, and how many jobs are live.
-func (t *Tenants) reservedByJob(ctx context.Context, namespace string) (reserved map[string]admission.Room, live int, _ error) {
+// Runs that wait for their turn count only with countsHeld.
+func (t *Tenants) reservedByJob(ctx context.Context, namespace string, countsHeld bool) (reserved map[string]admission.Room, live int, _ error) {
 	var waiting []*nomadstate.Job
 	for _, job := range t.State.Jobs(namespace) {
 		if job.IsLive() {
@@ -90,7 +142,7 @@ func (t *Tenants) reservedByJob(ctx context.Context, namespace string) (reserved
 		if err != nil {
 			return nil, 0, err
 		}
-		if !spec.Demand.Within(reserved[job.ID]) {
+		if (countsHeld || !spec.IsHeld()) && !spec.Demand.Within(reserved[job.ID]) {
 			reserved[job.ID] = spec.Demand
 		}
 	}

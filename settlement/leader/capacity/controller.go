@@ -46,6 +46,8 @@ type Deps struct {
 	// Drain stops gateways from sending new requests to the members. Release lets the members
 	// give up their slots while the pool has too many holders.
 	Drain, Release func(ledger.PoolID, []ledger.LeaseID)
+	// MostOf returns how many of want tasks a job's quota allows. It may be nil.
+	MostOf func(ctx context.Context, job nomad.JobID, want int) (int, error)
 }
 
 // interval is how often all pools are reconciled.

@@ -97,7 +97,8 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 	k.due = now.Add(checkEvery) // set before the call, so that a change during the call isn't postponed
 	why, given := p.size.Why(), k.lastSet
 	c.inFlight.Go(func() {
-		g, fewer, err := c.setCount(ctx, s, want, given, held, why)
+		allowed := c.withinQuota(ctx, s, len(members), want)
+		g, fewer, err := c.setCount(ctx, s, allowed, given, held, why)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		k.busy, k.group, k.fewer = false, g, fewer
@@ -116,10 +117,24 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 			k.due, p.scaleError = time.Now().Add(interval), err.Error()
 		case fewer > 0:
 			k.due = time.Now().Add(interval)
+		case allowed < want:
+			k.lastSet, k.due, p.scaleError = allowed, time.Now().Add(interval), fmt.Sprintf("its customer's quota leaves room for %d tasks", allowed)
 		case g != nil:
 			k.lastSet = want
 		}
 	})
+}
+
+// withinQuota returns how far a pool may grow. It never shrinks one.
+func (c *Controller) withinQuota(ctx context.Context, s *services.Service, has, want int) int {
+	if want <= has || c.d.MostOf == nil {
+		return want
+	}
+	most, err := c.d.MostOf(ctx, nomad.JobID{Namespace: s.Namespace, ID: s.Job}, want)
+	if err != nil { // Nomad doesn't answer, which setCount reports
+		return max(has, 1)
+	}
+	return max(has, most)
 }
 
 // scaleUpObstacle returns why the ledger would refuse one more lease, such as a spent

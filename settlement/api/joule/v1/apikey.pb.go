@@ -30,7 +30,8 @@ type ApiKey struct {
 	CreatedUnixMs     int64                  `protobuf:"varint,4,opt,name=created_unix_ms,json=createdUnixMs,proto3" json:"created_unix_ms,omitempty"`
 	// Counted by the gateways that follow this server, since they and the services started.
 	Requests      uint64 `protobuf:"varint,5,opt,name=requests,proto3" json:"requests,omitempty"`
-	Limited       uint64 `protobuf:"varint,6,opt,name=limited,proto3" json:"limited,omitempty"` // refused by the rate limit
+	Limited       uint64 `protobuf:"varint,6,opt,name=limited,proto3" json:"limited,omitempty"`                     // refused by the rate limit
+	CreatedBy     string `protobuf:"bytes,7,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"` // a token or login; empty: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -105,6 +106,13 @@ func (x *ApiKey) GetLimited() uint64 {
 		return x.Limited
 	}
 	return 0
+}
+
+func (x *ApiKey) GetCreatedBy() string {
+	if x != nil {
+		return x.CreatedBy
+	}
+	return ""
 }
 
 type CreateApiKeyRequest struct {
@@ -371,14 +379,16 @@ var File_joule_v1_apikey_proto protoreflect.FileDescriptor
 
 const file_joule_v1_apikey_proto_rawDesc = "" +
 	"\n" +
-	"\x15joule/v1/apikey.proto\x12\bjoule.v1\"\xbc\x01\n" +
+	"\x15joule/v1/apikey.proto\x12\bjoule.v1\"\xdb\x01\n" +
 	"\x06ApiKey\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\tR\x03job\x12.\n" +
 	"\x13requests_per_minute\x18\x03 \x01(\rR\x11requestsPerMinute\x12&\n" +
 	"\x0fcreated_unix_ms\x18\x04 \x01(\x03R\rcreatedUnixMs\x12\x1a\n" +
 	"\brequests\x18\x05 \x01(\x04R\brequests\x12\x18\n" +
-	"\alimited\x18\x06 \x01(\x04R\alimited\"\x87\x01\n" +
+	"\alimited\x18\x06 \x01(\x04R\alimited\x12\x1d\n" +
+	"\n" +
+	"created_by\x18\a \x01(\tR\tcreatedBy\"\x87\x01\n" +
 	"\x13CreateApiKeyRequest\x12\x1a\n" +
 	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +

@@ -168,6 +168,8 @@ type Run struct {
 	Retries         uint32                 `protobuf:"varint,14,opt,name=retries,proto3" json:"retries,omitempty"`                  // by `joule retry`
 	NomadJob        string                 `protobuf:"bytes,15,opt,name=nomad_job,json=nomadJob,proto3" json:"nomad_job,omitempty"` // as JSON, to submit it again; empty if it is too large
 	Files           *RunFiles              `protobuf:"bytes,16,opt,name=files,proto3" json:"files,omitempty"`                       // of all attempts together; absent: unknown
+	Submitter       string                 `protobuf:"bytes,17,opt,name=submitter,proto3" json:"submitter,omitempty"`               // the token or login that has submitted it, or last retried it; empty: unknown
+	Place           uint32                 `protobuf:"varint,18,opt,name=place,proto3" json:"place,omitempty"`                      // in the queue that detail names, from 1; 0: it has none
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -312,6 +314,20 @@ func (x *Run) GetFiles() *RunFiles {
 		return x.Files
 	}
 	return nil
+}
+
+func (x *Run) GetSubmitter() string {
+	if x != nil {
+		return x.Submitter
+	}
+	return ""
+}
+
+func (x *Run) GetPlace() uint32 {
+	if x != nil {
+		return x.Place
+	}
+	return 0
 }
 
 // RunAttempt is a run's time on one host.
@@ -564,7 +580,7 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\bwith_job\x18\x05 \x01(\bR\awithJob\"]\n" +
 	"\x10ListRunsResponse\x12!\n" +
 	"\x04runs\x18\x01 \x03(\v2\r.joule.v1.RunR\x04runs\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\xe9\x03\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\x04R\rnextPageToken\"\x9d\x04\n" +
 	"\x03Run\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -582,7 +598,9 @@ const file_joule_v1_run_proto_rawDesc = "" +
 	"\battempts\x18\r \x03(\v2\x14.joule.v1.RunAttemptR\battempts\x12\x18\n" +
 	"\aretries\x18\x0e \x01(\rR\aretries\x12\x1b\n" +
 	"\tnomad_job\x18\x0f \x01(\tR\bnomadJob\x12(\n" +
-	"\x05files\x18\x10 \x01(\v2\x12.joule.v1.RunFilesR\x05filesB\f\n" +
+	"\x05files\x18\x10 \x01(\v2\x12.joule.v1.RunFilesR\x05files\x12\x1c\n" +
+	"\tsubmitter\x18\x11 \x01(\tR\tsubmitter\x12\x14\n" +
+	"\x05place\x18\x12 \x01(\rR\x05placeB\f\n" +
 	"\n" +
 	"_exit_code\"\xd8\x03\n" +
 	"\n" +

@@ -4528,9 +4528,10 @@ func (*GetCapacityRequest) Descriptor() ([]byte, []int) {
 
 type GetCapacityResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Hosts         []*CapacityOfHosts     `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`       // by class and supplier
-	Unplaced      []*UnplacedWork        `protobuf:"bytes,2,rep,name=unplaced,proto3" json:"unplaced,omitempty"` // what waits in Nomad for a host
-	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`        // more than those 1000 wait
+	Hosts         []*CapacityOfHosts     `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`         // by class and supplier
+	Unplaced      []*UnplacedWork        `protobuf:"bytes,2,rep,name=unplaced,proto3" json:"unplaced,omitempty"`   // what waits in Nomad for a host
+	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`          // more than those 1000 wait
+	Customers     []*CustomerUse         `protobuf:"bytes,4,rep,name=customers,proto3" json:"customers,omitempty"` // those that use room or wait for it, by name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4586,6 +4587,106 @@ func (x *GetCapacityResponse) GetMore() bool {
 	return false
 }
 
+func (x *GetCapacityResponse) GetCustomers() []*CustomerUse {
+	if x != nil {
+		return x.Customers
+	}
+	return nil
+}
+
+// CustomerUse is what a customer's jobs have reserved in Nomad, and its runs that wait for their turn.
+type CustomerUse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Customer      string                 `protobuf:"bytes,1,opt,name=customer,proto3" json:"customer,omitempty"`
+	Tasks         uint64                 `protobuf:"varint,2,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	CpuMhz        uint64                 `protobuf:"varint,3,opt,name=cpu_mhz,json=cpuMhz,proto3" json:"cpu_mhz,omitempty"`
+	MemoryMib     uint64                 `protobuf:"varint,4,opt,name=memory_mib,json=memoryMib,proto3" json:"memory_mib,omitempty"`
+	Gpus          uint64                 `protobuf:"varint,5,opt,name=gpus,proto3" json:"gpus,omitempty"`
+	WaitingRuns   uint32                 `protobuf:"varint,6,opt,name=waiting_runs,json=waitingRuns,proto3" json:"waiting_runs,omitempty"`
+	LongestWaitMs int64                  `protobuf:"varint,7,opt,name=longest_wait_ms,json=longestWaitMs,proto3" json:"longest_wait_ms,omitempty"` // of those runs
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CustomerUse) Reset() {
+	*x = CustomerUse{}
+	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CustomerUse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CustomerUse) ProtoMessage() {}
+
+func (x *CustomerUse) ProtoReflect() protoreflect.Message {
+	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CustomerUse.ProtoReflect.Descriptor instead.
+func (*CustomerUse) Descriptor() ([]byte, []int) {
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *CustomerUse) GetCustomer() string {
+	if x != nil {
+		return x.Customer
+	}
+	return ""
+}
+
+func (x *CustomerUse) GetTasks() uint64 {
+	if x != nil {
+		return x.Tasks
+	}
+	return 0
+}
+
+func (x *CustomerUse) GetCpuMhz() uint64 {
+	if x != nil {
+		return x.CpuMhz
+	}
+	return 0
+}
+
+func (x *CustomerUse) GetMemoryMib() uint64 {
+	if x != nil {
+		return x.MemoryMib
+	}
+	return 0
+}
+
+func (x *CustomerUse) GetGpus() uint64 {
+	if x != nil {
+		return x.Gpus
+	}
+	return 0
+}
+
+func (x *CustomerUse) GetWaitingRuns() uint32 {
+	if x != nil {
+		return x.WaitingRuns
+	}
+	return 0
+}
+
+func (x *CustomerUse) GetLongestWaitMs() int64 {
+	if x != nil {
+		return x.LongestWaitMs
+	}
+	return 0
+}
+
 // CapacityOfHosts sums the resources of one supplier's hosts of a class that are up in Nomad.
 type CapacityOfHosts struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4603,7 +4704,7 @@ type CapacityOfHosts struct {
 
 func (x *CapacityOfHosts) Reset() {
 	*x = CapacityOfHosts{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	mi := &file_joule_v1_settlement_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4716,7 @@ func (x *CapacityOfHosts) String() string {
 func (*CapacityOfHosts) ProtoMessage() {}
 
 func (x *CapacityOfHosts) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[61]
+	mi := &file_joule_v1_settlement_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4729,7 @@ func (x *CapacityOfHosts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapacityOfHosts.ProtoReflect.Descriptor instead.
 func (*CapacityOfHosts) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{61}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CapacityOfHosts) GetClass() string {
@@ -4701,7 +4802,7 @@ type UnplacedWork struct {
 
 func (x *UnplacedWork) Reset() {
 	*x = UnplacedWork{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[62]
+	mi := &file_joule_v1_settlement_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4814,7 @@ func (x *UnplacedWork) String() string {
 func (*UnplacedWork) ProtoMessage() {}
 
 func (x *UnplacedWork) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[62]
+	mi := &file_joule_v1_settlement_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4827,7 @@ func (x *UnplacedWork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnplacedWork.ProtoReflect.Descriptor instead.
 func (*UnplacedWork) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{62}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *UnplacedWork) GetNamespace() string {
@@ -4775,7 +4876,7 @@ type DrainHostRequest struct {
 
 func (x *DrainHostRequest) Reset() {
 	*x = DrainHostRequest{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[63]
+	mi := &file_joule_v1_settlement_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4787,7 +4888,7 @@ func (x *DrainHostRequest) String() string {
 func (*DrainHostRequest) ProtoMessage() {}
 
 func (x *DrainHostRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[63]
+	mi := &file_joule_v1_settlement_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4800,7 +4901,7 @@ func (x *DrainHostRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainHostRequest.ProtoReflect.Descriptor instead.
 func (*DrainHostRequest) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{63}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DrainHostRequest) GetHost() string {
@@ -4833,7 +4934,7 @@ type DrainHostResponse struct {
 
 func (x *DrainHostResponse) Reset() {
 	*x = DrainHostResponse{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[64]
+	mi := &file_joule_v1_settlement_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4845,7 +4946,7 @@ func (x *DrainHostResponse) String() string {
 func (*DrainHostResponse) ProtoMessage() {}
 
 func (x *DrainHostResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[64]
+	mi := &file_joule_v1_settlement_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4858,7 +4959,7 @@ func (x *DrainHostResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainHostResponse.ProtoReflect.Descriptor instead.
 func (*DrainHostResponse) Descriptor() ([]byte, []int) {
-	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{64}
+	return file_joule_v1_settlement_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DrainHostResponse) GetOpenLeases() uint32 {
@@ -4882,7 +4983,7 @@ type GetBillResponse_Proof struct {
 
 func (x *GetBillResponse_Proof) Reset() {
 	*x = GetBillResponse_Proof{}
-	mi := &file_joule_v1_settlement_proto_msgTypes[65]
+	mi := &file_joule_v1_settlement_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4894,7 +4995,7 @@ func (x *GetBillResponse_Proof) String() string {
 func (*GetBillResponse_Proof) ProtoMessage() {}
 
 func (x *GetBillResponse_Proof) ProtoReflect() protoreflect.Message {
-	mi := &file_joule_v1_settlement_proto_msgTypes[65]
+	mi := &file_joule_v1_settlement_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5352,11 +5453,21 @@ const file_joule_v1_settlement_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12)\n" +
 	"\x06pay_in\x18\x03 \x01(\x0e2\x12.joule.v1.CurrencyR\x05payIn\"\x14\n" +
-	"\x12GetCapacityRequest\"\x8e\x01\n" +
+	"\x12GetCapacityRequest\"\xc3\x01\n" +
 	"\x13GetCapacityResponse\x12/\n" +
 	"\x05hosts\x18\x01 \x03(\v2\x19.joule.v1.CapacityOfHostsR\x05hosts\x122\n" +
 	"\bunplaced\x18\x02 \x03(\v2\x16.joule.v1.UnplacedWorkR\bunplaced\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\x9d\x02\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x123\n" +
+	"\tcustomers\x18\x04 \x03(\v2\x15.joule.v1.CustomerUseR\tcustomers\"\xd6\x01\n" +
+	"\vCustomerUse\x12\x1a\n" +
+	"\bcustomer\x18\x01 \x01(\tR\bcustomer\x12\x14\n" +
+	"\x05tasks\x18\x02 \x01(\x04R\x05tasks\x12\x17\n" +
+	"\acpu_mhz\x18\x03 \x01(\x04R\x06cpuMhz\x12\x1d\n" +
+	"\n" +
+	"memory_mib\x18\x04 \x01(\x04R\tmemoryMib\x12\x12\n" +
+	"\x04gpus\x18\x05 \x01(\x04R\x04gpus\x12!\n" +
+	"\fwaiting_runs\x18\x06 \x01(\rR\vwaitingRuns\x12&\n" +
+	"\x0flongest_wait_ms\x18\a \x01(\x03R\rlongestWaitMs\"\x9d\x02\n" +
 	"\x0fCapacityOfHosts\x12\x14\n" +
 	"\x05class\x18\x01 \x01(\tR\x05class\x12\x1a\n" +
 	"\bsupplier\x18\x02 \x01(\tR\bsupplier\x12\x14\n" +
@@ -5537,7 +5648,7 @@ func file_joule_v1_settlement_proto_rawDescGZIP() []byte {
 	return file_joule_v1_settlement_proto_rawDescData
 }
 
-var file_joule_v1_settlement_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
+var file_joule_v1_settlement_proto_msgTypes = make([]protoimpl.MessageInfo, 67)
 var file_joule_v1_settlement_proto_goTypes = []any{
 	(*CreateCustomerRequest)(nil),       // 0: joule.v1.CreateCustomerRequest
 	(*CreateCustomerResponse)(nil),      // 1: joule.v1.CreateCustomerResponse
@@ -5600,542 +5711,544 @@ var file_joule_v1_settlement_proto_goTypes = []any{
 	(*GetCustomerResponse)(nil),         // 58: joule.v1.GetCustomerResponse
 	(*GetCapacityRequest)(nil),          // 59: joule.v1.GetCapacityRequest
 	(*GetCapacityResponse)(nil),         // 60: joule.v1.GetCapacityResponse
-	(*CapacityOfHosts)(nil),             // 61: joule.v1.CapacityOfHosts
-	(*UnplacedWork)(nil),                // 62: joule.v1.UnplacedWork
-	(*DrainHostRequest)(nil),            // 63: joule.v1.DrainHostRequest
-	(*DrainHostResponse)(nil),           // 64: joule.v1.DrainHostResponse
-	(*GetBillResponse_Proof)(nil),       // 65: joule.v1.GetBillResponse.Proof
-	(Currency)(0),                       // 66: joule.v1.Currency
-	(*Prices)(nil),                      // 67: joule.v1.Prices
-	(*GpuPrices)(nil),                   // 68: joule.v1.GpuPrices
-	(Party)(0),                          // 69: joule.v1.Party
-	(*HostLocation)(nil),                // 70: joule.v1.HostLocation
-	(*Resources)(nil),                   // 71: joule.v1.Resources
-	(*Totals)(nil),                      // 72: joule.v1.Totals
-	(*RateGuard)(nil),                   // 73: joule.v1.RateGuard
-	(*StakePolicy)(nil),                 // 74: joule.v1.StakePolicy
-	(*FineSchedule)(nil),                // 75: joule.v1.FineSchedule
-	(*ApprovalPolicy)(nil),              // 76: joule.v1.ApprovalPolicy
-	(*Bounds)(nil),                      // 77: joule.v1.Bounds
-	(*EarnedStake)(nil),                 // 78: joule.v1.EarnedStake
-	(*DollarPayouts)(nil),               // 79: joule.v1.DollarPayouts
-	(*SuspendCustomerRequest)(nil),      // 80: joule.v1.SuspendCustomerRequest
-	(*ResumeCustomerRequest)(nil),       // 81: joule.v1.ResumeCustomerRequest
-	(*CloseCustomerRequest)(nil),        // 82: joule.v1.CloseCustomerRequest
-	(*SetCreditLineRequest)(nil),        // 83: joule.v1.SetCreditLineRequest
-	(*SuspendSupplierRequest)(nil),      // 84: joule.v1.SuspendSupplierRequest
-	(*ResumeSupplierRequest)(nil),       // 85: joule.v1.ResumeSupplierRequest
-	(*RequestWithdrawalRequest)(nil),    // 86: joule.v1.RequestWithdrawalRequest
-	(*ConfirmWithdrawalRequest)(nil),    // 87: joule.v1.ConfirmWithdrawalRequest
-	(*ConfirmBatchRequest)(nil),         // 88: joule.v1.ConfirmBatchRequest
-	(*FailWithdrawalRequest)(nil),       // 89: joule.v1.FailWithdrawalRequest
-	(*ClaimWithdrawalRequest)(nil),      // 90: joule.v1.ClaimWithdrawalRequest
-	(*StartPayoutRequest)(nil),          // 91: joule.v1.StartPayoutRequest
-	(*ReversePaymentRequest)(nil),       // 92: joule.v1.ReversePaymentRequest
-	(*RestrictPayoutsRequest)(nil),      // 93: joule.v1.RestrictPayoutsRequest
-	(*ConfirmRecoveryRequest)(nil),      // 94: joule.v1.ConfirmRecoveryRequest
-	(*SupplierDepositRequest)(nil),      // 95: joule.v1.SupplierDepositRequest
-	(*CancelWithdrawalRequest)(nil),     // 96: joule.v1.CancelWithdrawalRequest
-	(*SetPayoutAddressRequest)(nil),     // 97: joule.v1.SetPayoutAddressRequest
-	(*AddReceiverRequest)(nil),          // 98: joule.v1.AddReceiverRequest
-	(*RemoveReceiverRequest)(nil),       // 99: joule.v1.RemoveReceiverRequest
-	(*TestReceiverRequest)(nil),         // 100: joule.v1.TestReceiverRequest
-	(*OverrideRateRequest)(nil),         // 101: joule.v1.OverrideRateRequest
-	(*SetRateGuardRequest)(nil),         // 102: joule.v1.SetRateGuardRequest
-	(*CorrectLeaseRequest)(nil),         // 103: joule.v1.CorrectLeaseRequest
-	(*CorrectDepositRequest)(nil),       // 104: joule.v1.CorrectDepositRequest
-	(*WriteOffDebtRequest)(nil),         // 105: joule.v1.WriteOffDebtRequest
-	(*SetStakePolicyRequest)(nil),       // 106: joule.v1.SetStakePolicyRequest
-	(*SetEarnedStakeRequest)(nil),       // 107: joule.v1.SetEarnedStakeRequest
-	(*SetDollarPayoutsRequest)(nil),     // 108: joule.v1.SetDollarPayoutsRequest
-	(*BondRequest)(nil),                 // 109: joule.v1.BondRequest
-	(*UnbondRequest)(nil),               // 110: joule.v1.UnbondRequest
-	(*BuyStakeRequest)(nil),             // 111: joule.v1.BuyStakeRequest
-	(*RetireHostRequest)(nil),           // 112: joule.v1.RetireHostRequest
-	(*SetCountryRequest)(nil),           // 113: joule.v1.SetCountryRequest
-	(*SetFineScheduleRequest)(nil),      // 114: joule.v1.SetFineScheduleRequest
-	(*IssueFineRequest)(nil),            // 115: joule.v1.IssueFineRequest
-	(*ProposeFineRequest)(nil),          // 116: joule.v1.ProposeFineRequest
-	(*ApproveFineRequest)(nil),          // 117: joule.v1.ApproveFineRequest
-	(*AppealFineRequest)(nil),           // 118: joule.v1.AppealFineRequest
-	(*VoidFineRequest)(nil),             // 119: joule.v1.VoidFineRequest
-	(*ReportLeaseRequest)(nil),          // 120: joule.v1.ReportLeaseRequest
-	(*GetReportEvidenceRequest)(nil),    // 121: joule.v1.GetReportEvidenceRequest
-	(*ListRatesRequest)(nil),            // 122: joule.v1.ListRatesRequest
-	(*ListWithdrawalsRequest)(nil),      // 123: joule.v1.ListWithdrawalsRequest
-	(*ListPayoutAddressesRequest)(nil),  // 124: joule.v1.ListPayoutAddressesRequest
-	(*ReportCashierRequest)(nil),        // 125: joule.v1.ReportCashierRequest
-	(*GetPaymentLinkRequest)(nil),       // 126: joule.v1.GetPaymentLinkRequest
-	(*GetPayoutAddressRequest)(nil),     // 127: joule.v1.GetPayoutAddressRequest
-	(*GetSupplierFundsRequest)(nil),     // 128: joule.v1.GetSupplierFundsRequest
-	(*ListReceiversRequest)(nil),        // 129: joule.v1.ListReceiversRequest
-	(*SuggestOffersRequest)(nil),        // 130: joule.v1.SuggestOffersRequest
-	(*ListCorrectionsRequest)(nil),      // 131: joule.v1.ListCorrectionsRequest
-	(*GetBudgetRequest)(nil),            // 132: joule.v1.GetBudgetRequest
-	(*GetSupplierRequest)(nil),          // 133: joule.v1.GetSupplierRequest
-	(*SimulateFineRequest)(nil),         // 134: joule.v1.SimulateFineRequest
-	(*GetFineRequest)(nil),              // 135: joule.v1.GetFineRequest
-	(*ListFinesRequest)(nil),            // 136: joule.v1.ListFinesRequest
-	(*ListOffencesRequest)(nil),         // 137: joule.v1.ListOffencesRequest
-	(*ListServicesRequest)(nil),         // 138: joule.v1.ListServicesRequest
-	(*ListGatewaysRequest)(nil),         // 139: joule.v1.ListGatewaysRequest
-	(*GrantAccessRequest)(nil),          // 140: joule.v1.GrantAccessRequest
-	(*RotateAccessRequest)(nil),         // 141: joule.v1.RotateAccessRequest
-	(*RevokeAccessRequest)(nil),         // 142: joule.v1.RevokeAccessRequest
-	(*ListAccessRequest)(nil),           // 143: joule.v1.ListAccessRequest
-	(*WhoAmIRequest)(nil),               // 144: joule.v1.WhoAmIRequest
-	(*SetApprovalsRequest)(nil),         // 145: joule.v1.SetApprovalsRequest
-	(*SetBoundsRequest)(nil),            // 146: joule.v1.SetBoundsRequest
-	(*ApproveOrderRequest)(nil),         // 147: joule.v1.ApproveOrderRequest
-	(*RefuseOrderRequest)(nil),          // 148: joule.v1.RefuseOrderRequest
-	(*GetOrderRequest)(nil),             // 149: joule.v1.GetOrderRequest
-	(*ListOrdersRequest)(nil),           // 150: joule.v1.ListOrdersRequest
-	(*CheckSlipsRequest)(nil),           // 151: joule.v1.CheckSlipsRequest
-	(*CreateInvitationRequest)(nil),     // 152: joule.v1.CreateInvitationRequest
-	(*RevokeInvitationRequest)(nil),     // 153: joule.v1.RevokeInvitationRequest
-	(*ListInvitationsRequest)(nil),      // 154: joule.v1.ListInvitationsRequest
-	(*CreateSignInLinkRequest)(nil),     // 155: joule.v1.CreateSignInLinkRequest
-	(*StartWebSessionRequest)(nil),      // 156: joule.v1.StartWebSessionRequest
-	(*ListWebSessionsRequest)(nil),      // 157: joule.v1.ListWebSessionsRequest
-	(*EndWebSessionsRequest)(nil),       // 158: joule.v1.EndWebSessionsRequest
-	(*ListAlertsRequest)(nil),           // 159: joule.v1.ListAlertsRequest
-	(*ListCustomersRequest)(nil),        // 160: joule.v1.ListCustomersRequest
-	(*ListSuppliersRequest)(nil),        // 161: joule.v1.ListSuppliersRequest
-	(*InspectHostsRequest)(nil),         // 162: joule.v1.InspectHostsRequest
-	(*ListJobsRequest)(nil),             // 163: joule.v1.ListJobsRequest
-	(*GetJobRequest)(nil),               // 164: joule.v1.GetJobRequest
-	(*ListEventsRequest)(nil),           // 165: joule.v1.ListEventsRequest
-	(*GetTaskLogRequest)(nil),           // 166: joule.v1.GetTaskLogRequest
-	(*ReadLogRequest)(nil),              // 167: joule.v1.ReadLogRequest
-	(*GetJobMetricsRequest)(nil),        // 168: joule.v1.GetJobMetricsRequest
-	(*EstimateJobRequest)(nil),          // 169: joule.v1.EstimateJobRequest
-	(*GetMarketRequest)(nil),            // 170: joule.v1.GetMarketRequest
-	(*SetSecretRequest)(nil),            // 171: joule.v1.SetSecretRequest
-	(*RemoveSecretRequest)(nil),         // 172: joule.v1.RemoveSecretRequest
-	(*ListSecretsRequest)(nil),          // 173: joule.v1.ListSecretsRequest
-	(*CreateApiKeyRequest)(nil),         // 174: joule.v1.CreateApiKeyRequest
-	(*RevokeApiKeyRequest)(nil),         // 175: joule.v1.RevokeApiKeyRequest
-	(*ListApiKeysRequest)(nil),          // 176: joule.v1.ListApiKeysRequest
-	(*GetReportRequest)(nil),            // 177: joule.v1.GetReportRequest
-	(*ListPaymentsRequest)(nil),         // 178: joule.v1.ListPaymentsRequest
-	(*SearchRequest)(nil),               // 179: joule.v1.SearchRequest
-	(*IssueInvoiceRequest)(nil),         // 180: joule.v1.IssueInvoiceRequest
-	(*CancelInvoiceRequest)(nil),        // 181: joule.v1.CancelInvoiceRequest
-	(*ListInvoicesRequest)(nil),         // 182: joule.v1.ListInvoicesRequest
-	(*GetInvoiceRequest)(nil),           // 183: joule.v1.GetInvoiceRequest
-	(*SuspendCustomerResponse)(nil),     // 184: joule.v1.SuspendCustomerResponse
-	(*ResumeCustomerResponse)(nil),      // 185: joule.v1.ResumeCustomerResponse
-	(*CloseCustomerResponse)(nil),       // 186: joule.v1.CloseCustomerResponse
-	(*SetCreditLineResponse)(nil),       // 187: joule.v1.SetCreditLineResponse
-	(*SuspendSupplierResponse)(nil),     // 188: joule.v1.SuspendSupplierResponse
-	(*ResumeSupplierResponse)(nil),      // 189: joule.v1.ResumeSupplierResponse
-	(*RequestWithdrawalResponse)(nil),   // 190: joule.v1.RequestWithdrawalResponse
-	(*ConfirmWithdrawalResponse)(nil),   // 191: joule.v1.ConfirmWithdrawalResponse
-	(*ConfirmBatchResponse)(nil),        // 192: joule.v1.ConfirmBatchResponse
-	(*FailWithdrawalResponse)(nil),      // 193: joule.v1.FailWithdrawalResponse
-	(*Withdrawal)(nil),                  // 194: joule.v1.Withdrawal
-	(*ReversePaymentResponse)(nil),      // 195: joule.v1.ReversePaymentResponse
-	(*RestrictPayoutsResponse)(nil),     // 196: joule.v1.RestrictPayoutsResponse
-	(*ConfirmRecoveryResponse)(nil),     // 197: joule.v1.ConfirmRecoveryResponse
-	(*SupplierDepositResponse)(nil),     // 198: joule.v1.SupplierDepositResponse
-	(*PayoutAddress)(nil),               // 199: joule.v1.PayoutAddress
-	(*AddReceiverResponse)(nil),         // 200: joule.v1.AddReceiverResponse
-	(*Receiver)(nil),                    // 201: joule.v1.Receiver
-	(*TestReceiverResponse)(nil),        // 202: joule.v1.TestReceiverResponse
-	(*OverrideRateResponse)(nil),        // 203: joule.v1.OverrideRateResponse
-	(*SetRateGuardResponse)(nil),        // 204: joule.v1.SetRateGuardResponse
-	(*CorrectLeaseResponse)(nil),        // 205: joule.v1.CorrectLeaseResponse
-	(*CorrectDepositResponse)(nil),      // 206: joule.v1.CorrectDepositResponse
-	(*WriteOffDebtResponse)(nil),        // 207: joule.v1.WriteOffDebtResponse
-	(*SetStakePolicyResponse)(nil),      // 208: joule.v1.SetStakePolicyResponse
-	(*SetEarnedStakeResponse)(nil),      // 209: joule.v1.SetEarnedStakeResponse
-	(*SetDollarPayoutsResponse)(nil),    // 210: joule.v1.SetDollarPayoutsResponse
-	(*BondResponse)(nil),                // 211: joule.v1.BondResponse
-	(*UnbondResponse)(nil),              // 212: joule.v1.UnbondResponse
-	(*BuyStakeResponse)(nil),            // 213: joule.v1.BuyStakeResponse
-	(*RetireHostResponse)(nil),          // 214: joule.v1.RetireHostResponse
-	(*SetFineScheduleResponse)(nil),     // 215: joule.v1.SetFineScheduleResponse
-	(*IssueFineResponse)(nil),           // 216: joule.v1.IssueFineResponse
-	(*ProposeFineResponse)(nil),         // 217: joule.v1.ProposeFineResponse
-	(*ApproveFineResponse)(nil),         // 218: joule.v1.ApproveFineResponse
-	(*AppealFineResponse)(nil),          // 219: joule.v1.AppealFineResponse
-	(*VoidFineResponse)(nil),            // 220: joule.v1.VoidFineResponse
-	(*ReportLeaseResponse)(nil),         // 221: joule.v1.ReportLeaseResponse
-	(*GetReportEvidenceResponse)(nil),   // 222: joule.v1.GetReportEvidenceResponse
-	(*ListRatesResponse)(nil),           // 223: joule.v1.ListRatesResponse
-	(*ListWithdrawalsResponse)(nil),     // 224: joule.v1.ListWithdrawalsResponse
-	(*ListPayoutAddressesResponse)(nil), // 225: joule.v1.ListPayoutAddressesResponse
-	(*ReportCashierResponse)(nil),       // 226: joule.v1.ReportCashierResponse
-	(*GetPaymentLinkResponse)(nil),      // 227: joule.v1.GetPaymentLinkResponse
-	(*SupplierFunds)(nil),               // 228: joule.v1.SupplierFunds
-	(*ListReceiversResponse)(nil),       // 229: joule.v1.ListReceiversResponse
-	(*SuggestOffersResponse)(nil),       // 230: joule.v1.SuggestOffersResponse
-	(*ListCorrectionsResponse)(nil),     // 231: joule.v1.ListCorrectionsResponse
-	(*GetBudgetResponse)(nil),           // 232: joule.v1.GetBudgetResponse
-	(*GetSupplierResponse)(nil),         // 233: joule.v1.GetSupplierResponse
-	(*SimulateFineResponse)(nil),        // 234: joule.v1.SimulateFineResponse
-	(*GetFineResponse)(nil),             // 235: joule.v1.GetFineResponse
-	(*ListFinesResponse)(nil),           // 236: joule.v1.ListFinesResponse
-	(*ListOffencesResponse)(nil),        // 237: joule.v1.ListOffencesResponse
-	(*ListServicesResponse)(nil),        // 238: joule.v1.ListServicesResponse
-	(*ListGatewaysResponse)(nil),        // 239: joule.v1.ListGatewaysResponse
-	(*AccessResponse)(nil),              // 240: joule.v1.AccessResponse
-	(*ListAccessResponse)(nil),          // 241: joule.v1.ListAccessResponse
-	(*WhoAmIResponse)(nil),              // 242: joule.v1.WhoAmIResponse
-	(*SetApprovalsResponse)(nil),        // 243: joule.v1.SetApprovalsResponse
-	(*SetBoundsResponse)(nil),           // 244: joule.v1.SetBoundsResponse
-	(*OrderResponse)(nil),               // 245: joule.v1.OrderResponse
-	(*GetOrderResponse)(nil),            // 246: joule.v1.GetOrderResponse
-	(*ListOrdersResponse)(nil),          // 247: joule.v1.ListOrdersResponse
-	(*CheckSlipsResponse)(nil),          // 248: joule.v1.CheckSlipsResponse
-	(*CreateInvitationResponse)(nil),    // 249: joule.v1.CreateInvitationResponse
-	(*Invitation)(nil),                  // 250: joule.v1.Invitation
-	(*ListInvitationsResponse)(nil),     // 251: joule.v1.ListInvitationsResponse
-	(*CreateSignInLinkResponse)(nil),    // 252: joule.v1.CreateSignInLinkResponse
-	(*StartWebSessionResponse)(nil),     // 253: joule.v1.StartWebSessionResponse
-	(*ListWebSessionsResponse)(nil),     // 254: joule.v1.ListWebSessionsResponse
-	(*EndWebSessionsResponse)(nil),      // 255: joule.v1.EndWebSessionsResponse
-	(*ListAlertsResponse)(nil),          // 256: joule.v1.ListAlertsResponse
-	(*ListCustomersResponse)(nil),       // 257: joule.v1.ListCustomersResponse
-	(*ListSuppliersResponse)(nil),       // 258: joule.v1.ListSuppliersResponse
-	(*InspectHostsResponse)(nil),        // 259: joule.v1.InspectHostsResponse
-	(*ListJobsResponse)(nil),            // 260: joule.v1.ListJobsResponse
-	(*GetJobResponse)(nil),              // 261: joule.v1.GetJobResponse
-	(*ListEventsResponse)(nil),          // 262: joule.v1.ListEventsResponse
-	(*GetTaskLogResponse)(nil),          // 263: joule.v1.GetTaskLogResponse
-	(*ReadLogResponse)(nil),             // 264: joule.v1.ReadLogResponse
-	(*GetJobMetricsResponse)(nil),       // 265: joule.v1.GetJobMetricsResponse
-	(*EstimateJobResponse)(nil),         // 266: joule.v1.EstimateJobResponse
-	(*GetMarketResponse)(nil),           // 267: joule.v1.GetMarketResponse
-	(*Secret)(nil),                      // 268: joule.v1.Secret
-	(*ListSecretsResponse)(nil),         // 269: joule.v1.ListSecretsResponse
-	(*CreateApiKeyResponse)(nil),        // 270: joule.v1.CreateApiKeyResponse
-	(*ApiKey)(nil),                      // 271: joule.v1.ApiKey
-	(*ListApiKeysResponse)(nil),         // 272: joule.v1.ListApiKeysResponse
-	(*GetReportResponse)(nil),           // 273: joule.v1.GetReportResponse
-	(*ListPaymentsResponse)(nil),        // 274: joule.v1.ListPaymentsResponse
-	(*SearchResponse)(nil),              // 275: joule.v1.SearchResponse
-	(*IssueInvoiceResponse)(nil),        // 276: joule.v1.IssueInvoiceResponse
-	(*CancelInvoiceResponse)(nil),       // 277: joule.v1.CancelInvoiceResponse
-	(*ListInvoicesResponse)(nil),        // 278: joule.v1.ListInvoicesResponse
-	(*GetInvoiceResponse)(nil),          // 279: joule.v1.GetInvoiceResponse
+	(*CustomerUse)(nil),                 // 61: joule.v1.CustomerUse
+	(*CapacityOfHosts)(nil),             // 62: joule.v1.CapacityOfHosts
+	(*UnplacedWork)(nil),                // 63: joule.v1.UnplacedWork
+	(*DrainHostRequest)(nil),            // 64: joule.v1.DrainHostRequest
+	(*DrainHostResponse)(nil),           // 65: joule.v1.DrainHostResponse
+	(*GetBillResponse_Proof)(nil),       // 66: joule.v1.GetBillResponse.Proof
+	(Currency)(0),                       // 67: joule.v1.Currency
+	(*Prices)(nil),                      // 68: joule.v1.Prices
+	(*GpuPrices)(nil),                   // 69: joule.v1.GpuPrices
+	(Party)(0),                          // 70: joule.v1.Party
+	(*HostLocation)(nil),                // 71: joule.v1.HostLocation
+	(*Resources)(nil),                   // 72: joule.v1.Resources
+	(*Totals)(nil),                      // 73: joule.v1.Totals
+	(*RateGuard)(nil),                   // 74: joule.v1.RateGuard
+	(*StakePolicy)(nil),                 // 75: joule.v1.StakePolicy
+	(*FineSchedule)(nil),                // 76: joule.v1.FineSchedule
+	(*ApprovalPolicy)(nil),              // 77: joule.v1.ApprovalPolicy
+	(*Bounds)(nil),                      // 78: joule.v1.Bounds
+	(*EarnedStake)(nil),                 // 79: joule.v1.EarnedStake
+	(*DollarPayouts)(nil),               // 80: joule.v1.DollarPayouts
+	(*SuspendCustomerRequest)(nil),      // 81: joule.v1.SuspendCustomerRequest
+	(*ResumeCustomerRequest)(nil),       // 82: joule.v1.ResumeCustomerRequest
+	(*CloseCustomerRequest)(nil),        // 83: joule.v1.CloseCustomerRequest
+	(*SetCreditLineRequest)(nil),        // 84: joule.v1.SetCreditLineRequest
+	(*SuspendSupplierRequest)(nil),      // 85: joule.v1.SuspendSupplierRequest
+	(*ResumeSupplierRequest)(nil),       // 86: joule.v1.ResumeSupplierRequest
+	(*RequestWithdrawalRequest)(nil),    // 87: joule.v1.RequestWithdrawalRequest
+	(*ConfirmWithdrawalRequest)(nil),    // 88: joule.v1.ConfirmWithdrawalRequest
+	(*ConfirmBatchRequest)(nil),         // 89: joule.v1.ConfirmBatchRequest
+	(*FailWithdrawalRequest)(nil),       // 90: joule.v1.FailWithdrawalRequest
+	(*ClaimWithdrawalRequest)(nil),      // 91: joule.v1.ClaimWithdrawalRequest
+	(*StartPayoutRequest)(nil),          // 92: joule.v1.StartPayoutRequest
+	(*ReversePaymentRequest)(nil),       // 93: joule.v1.ReversePaymentRequest
+	(*RestrictPayoutsRequest)(nil),      // 94: joule.v1.RestrictPayoutsRequest
+	(*ConfirmRecoveryRequest)(nil),      // 95: joule.v1.ConfirmRecoveryRequest
+	(*SupplierDepositRequest)(nil),      // 96: joule.v1.SupplierDepositRequest
+	(*CancelWithdrawalRequest)(nil),     // 97: joule.v1.CancelWithdrawalRequest
+	(*SetPayoutAddressRequest)(nil),     // 98: joule.v1.SetPayoutAddressRequest
+	(*AddReceiverRequest)(nil),          // 99: joule.v1.AddReceiverRequest
+	(*RemoveReceiverRequest)(nil),       // 100: joule.v1.RemoveReceiverRequest
+	(*TestReceiverRequest)(nil),         // 101: joule.v1.TestReceiverRequest
+	(*OverrideRateRequest)(nil),         // 102: joule.v1.OverrideRateRequest
+	(*SetRateGuardRequest)(nil),         // 103: joule.v1.SetRateGuardRequest
+	(*CorrectLeaseRequest)(nil),         // 104: joule.v1.CorrectLeaseRequest
+	(*CorrectDepositRequest)(nil),       // 105: joule.v1.CorrectDepositRequest
+	(*WriteOffDebtRequest)(nil),         // 106: joule.v1.WriteOffDebtRequest
+	(*SetStakePolicyRequest)(nil),       // 107: joule.v1.SetStakePolicyRequest
+	(*SetEarnedStakeRequest)(nil),       // 108: joule.v1.SetEarnedStakeRequest
+	(*SetDollarPayoutsRequest)(nil),     // 109: joule.v1.SetDollarPayoutsRequest
+	(*BondRequest)(nil),                 // 110: joule.v1.BondRequest
+	(*UnbondRequest)(nil),               // 111: joule.v1.UnbondRequest
+	(*BuyStakeRequest)(nil),             // 112: joule.v1.BuyStakeRequest
+	(*RetireHostRequest)(nil),           // 113: joule.v1.RetireHostRequest
+	(*SetCountryRequest)(nil),           // 114: joule.v1.SetCountryRequest
+	(*SetFineScheduleRequest)(nil),      // 115: joule.v1.SetFineScheduleRequest
+	(*IssueFineRequest)(nil),            // 116: joule.v1.IssueFineRequest
+	(*ProposeFineRequest)(nil),          // 117: joule.v1.ProposeFineRequest
+	(*ApproveFineRequest)(nil),          // 118: joule.v1.ApproveFineRequest
+	(*AppealFineRequest)(nil),           // 119: joule.v1.AppealFineRequest
+	(*VoidFineRequest)(nil),             // 120: joule.v1.VoidFineRequest
+	(*ReportLeaseRequest)(nil),          // 121: joule.v1.ReportLeaseRequest
+	(*GetReportEvidenceRequest)(nil),    // 122: joule.v1.GetReportEvidenceRequest
+	(*ListRatesRequest)(nil),            // 123: joule.v1.ListRatesRequest
+	(*ListWithdrawalsRequest)(nil),      // 124: joule.v1.ListWithdrawalsRequest
+	(*ListPayoutAddressesRequest)(nil),  // 125: joule.v1.ListPayoutAddressesRequest
+	(*ReportCashierRequest)(nil),        // 126: joule.v1.ReportCashierRequest
+	(*GetPaymentLinkRequest)(nil),       // 127: joule.v1.GetPaymentLinkRequest
+	(*GetPayoutAddressRequest)(nil),     // 128: joule.v1.GetPayoutAddressRequest
+	(*GetSupplierFundsRequest)(nil),     // 129: joule.v1.GetSupplierFundsRequest
+	(*ListReceiversRequest)(nil),        // 130: joule.v1.ListReceiversRequest
+	(*SuggestOffersRequest)(nil),        // 131: joule.v1.SuggestOffersRequest
+	(*ListCorrectionsRequest)(nil),      // 132: joule.v1.ListCorrectionsRequest
+	(*GetBudgetRequest)(nil),            // 133: joule.v1.GetBudgetRequest
+	(*GetSupplierRequest)(nil),          // 134: joule.v1.GetSupplierRequest
+	(*SimulateFineRequest)(nil),         // 135: joule.v1.SimulateFineRequest
+	(*GetFineRequest)(nil),              // 136: joule.v1.GetFineRequest
+	(*ListFinesRequest)(nil),            // 137: joule.v1.ListFinesRequest
+	(*ListOffencesRequest)(nil),         // 138: joule.v1.ListOffencesRequest
+	(*ListServicesRequest)(nil),         // 139: joule.v1.ListServicesRequest
+	(*ListGatewaysRequest)(nil),         // 140: joule.v1.ListGatewaysRequest
+	(*GrantAccessRequest)(nil),          // 141: joule.v1.GrantAccessRequest
+	(*RotateAccessRequest)(nil),         // 142: joule.v1.RotateAccessRequest
+	(*RevokeAccessRequest)(nil),         // 143: joule.v1.RevokeAccessRequest
+	(*ListAccessRequest)(nil),           // 144: joule.v1.ListAccessRequest
+	(*WhoAmIRequest)(nil),               // 145: joule.v1.WhoAmIRequest
+	(*SetApprovalsRequest)(nil),         // 146: joule.v1.SetApprovalsRequest
+	(*SetBoundsRequest)(nil),            // 147: joule.v1.SetBoundsRequest
+	(*ApproveOrderRequest)(nil),         // 148: joule.v1.ApproveOrderRequest
+	(*RefuseOrderRequest)(nil),          // 149: joule.v1.RefuseOrderRequest
+	(*GetOrderRequest)(nil),             // 150: joule.v1.GetOrderRequest
+	(*ListOrdersRequest)(nil),           // 151: joule.v1.ListOrdersRequest
+	(*CheckSlipsRequest)(nil),           // 152: joule.v1.CheckSlipsRequest
+	(*CreateInvitationRequest)(nil),     // 153: joule.v1.CreateInvitationRequest
+	(*RevokeInvitationRequest)(nil),     // 154: joule.v1.RevokeInvitationRequest
+	(*ListInvitationsRequest)(nil),      // 155: joule.v1.ListInvitationsRequest
+	(*CreateSignInLinkRequest)(nil),     // 156: joule.v1.CreateSignInLinkRequest
+	(*StartWebSessionRequest)(nil),      // 157: joule.v1.StartWebSessionRequest
+	(*ListWebSessionsRequest)(nil),      // 158: joule.v1.ListWebSessionsRequest
+	(*EndWebSessionsRequest)(nil),       // 159: joule.v1.EndWebSessionsRequest
+	(*ListAlertsRequest)(nil),           // 160: joule.v1.ListAlertsRequest
+	(*ListCustomersRequest)(nil),        // 161: joule.v1.ListCustomersRequest
+	(*ListSuppliersRequest)(nil),        // 162: joule.v1.ListSuppliersRequest
+	(*InspectHostsRequest)(nil),         // 163: joule.v1.InspectHostsRequest
+	(*ListJobsRequest)(nil),             // 164: joule.v1.ListJobsRequest
+	(*GetJobRequest)(nil),               // 165: joule.v1.GetJobRequest
+	(*ListEventsRequest)(nil),           // 166: joule.v1.ListEventsRequest
+	(*GetTaskLogRequest)(nil),           // 167: joule.v1.GetTaskLogRequest
+	(*ReadLogRequest)(nil),              // 168: joule.v1.ReadLogRequest
+	(*GetJobMetricsRequest)(nil),        // 169: joule.v1.GetJobMetricsRequest
+	(*EstimateJobRequest)(nil),          // 170: joule.v1.EstimateJobRequest
+	(*GetMarketRequest)(nil),            // 171: joule.v1.GetMarketRequest
+	(*SetSecretRequest)(nil),            // 172: joule.v1.SetSecretRequest
+	(*RemoveSecretRequest)(nil),         // 173: joule.v1.RemoveSecretRequest
+	(*ListSecretsRequest)(nil),          // 174: joule.v1.ListSecretsRequest
+	(*CreateApiKeyRequest)(nil),         // 175: joule.v1.CreateApiKeyRequest
+	(*RevokeApiKeyRequest)(nil),         // 176: joule.v1.RevokeApiKeyRequest
+	(*ListApiKeysRequest)(nil),          // 177: joule.v1.ListApiKeysRequest
+	(*GetReportRequest)(nil),            // 178: joule.v1.GetReportRequest
+	(*ListPaymentsRequest)(nil),         // 179: joule.v1.ListPaymentsRequest
+	(*SearchRequest)(nil),               // 180: joule.v1.SearchRequest
+	(*IssueInvoiceRequest)(nil),         // 181: joule.v1.IssueInvoiceRequest
+	(*CancelInvoiceRequest)(nil),        // 182: joule.v1.CancelInvoiceRequest
+	(*ListInvoicesRequest)(nil),         // 183: joule.v1.ListInvoicesRequest
+	(*GetInvoiceRequest)(nil),           // 184: joule.v1.GetInvoiceRequest
+	(*SuspendCustomerResponse)(nil),     // 185: joule.v1.SuspendCustomerResponse
+	(*ResumeCustomerResponse)(nil),      // 186: joule.v1.ResumeCustomerResponse
+	(*CloseCustomerResponse)(nil),       // 187: joule.v1.CloseCustomerResponse
+	(*SetCreditLineResponse)(nil),       // 188: joule.v1.SetCreditLineResponse
+	(*SuspendSupplierResponse)(nil),     // 189: joule.v1.SuspendSupplierResponse
+	(*ResumeSupplierResponse)(nil),      // 190: joule.v1.ResumeSupplierResponse
+	(*RequestWithdrawalResponse)(nil),   // 191: joule.v1.RequestWithdrawalResponse
+	(*ConfirmWithdrawalResponse)(nil),   // 192: joule.v1.ConfirmWithdrawalResponse
+	(*ConfirmBatchResponse)(nil),        // 193: joule.v1.ConfirmBatchResponse
+	(*FailWithdrawalResponse)(nil),      // 194: joule.v1.FailWithdrawalResponse
+	(*Withdrawal)(nil),                  // 195: joule.v1.Withdrawal
+	(*ReversePaymentResponse)(nil),      // 196: joule.v1.ReversePaymentResponse
+	(*RestrictPayoutsResponse)(nil),     // 197: joule.v1.RestrictPayoutsResponse
+	(*ConfirmRecoveryResponse)(nil),     // 198: joule.v1.ConfirmRecoveryResponse
+	(*SupplierDepositResponse)(nil),     // 199: joule.v1.SupplierDepositResponse
+	(*PayoutAddress)(nil),               // 200: joule.v1.PayoutAddress
+	(*AddReceiverResponse)(nil),         // 201: joule.v1.AddReceiverResponse
+	(*Receiver)(nil),                    // 202: joule.v1.Receiver
+	(*TestReceiverResponse)(nil),        // 203: joule.v1.TestReceiverResponse
+	(*OverrideRateResponse)(nil),        // 204: joule.v1.OverrideRateResponse
+	(*SetRateGuardResponse)(nil),        // 205: joule.v1.SetRateGuardResponse
+	(*CorrectLeaseResponse)(nil),        // 206: joule.v1.CorrectLeaseResponse
+	(*CorrectDepositResponse)(nil),      // 207: joule.v1.CorrectDepositResponse
+	(*WriteOffDebtResponse)(nil),        // 208: joule.v1.WriteOffDebtResponse
+	(*SetStakePolicyResponse)(nil),      // 209: joule.v1.SetStakePolicyResponse
+	(*SetEarnedStakeResponse)(nil),      // 210: joule.v1.SetEarnedStakeResponse
+	(*SetDollarPayoutsResponse)(nil),    // 211: joule.v1.SetDollarPayoutsResponse
+	(*BondResponse)(nil),                // 212: joule.v1.BondResponse
+	(*UnbondResponse)(nil),              // 213: joule.v1.UnbondResponse
+	(*BuyStakeResponse)(nil),            // 214: joule.v1.BuyStakeResponse
+	(*RetireHostResponse)(nil),          // 215: joule.v1.RetireHostResponse
+	(*SetFineScheduleResponse)(nil),     // 216: joule.v1.SetFineScheduleResponse
+	(*IssueFineResponse)(nil),           // 217: joule.v1.IssueFineResponse
+	(*ProposeFineResponse)(nil),         // 218: joule.v1.ProposeFineResponse
+	(*ApproveFineResponse)(nil),         // 219: joule.v1.ApproveFineResponse
+	(*AppealFineResponse)(nil),          // 220: joule.v1.AppealFineResponse
+	(*VoidFineResponse)(nil),            // 221: joule.v1.VoidFineResponse
+	(*ReportLeaseResponse)(nil),         // 222: joule.v1.ReportLeaseResponse
+	(*GetReportEvidenceResponse)(nil),   // 223: joule.v1.GetReportEvidenceResponse
+	(*ListRatesResponse)(nil),           // 224: joule.v1.ListRatesResponse
+	(*ListWithdrawalsResponse)(nil),     // 225: joule.v1.ListWithdrawalsResponse
+	(*ListPayoutAddressesResponse)(nil), // 226: joule.v1.ListPayoutAddressesResponse
+	(*ReportCashierResponse)(nil),       // 227: joule.v1.ReportCashierResponse
+	(*GetPaymentLinkResponse)(nil),      // 228: joule.v1.GetPaymentLinkResponse
+	(*SupplierFunds)(nil),               // 229: joule.v1.SupplierFunds
+	(*ListReceiversResponse)(nil),       // 230: joule.v1.ListReceiversResponse
+	(*SuggestOffersResponse)(nil),       // 231: joule.v1.SuggestOffersResponse
+	(*ListCorrectionsResponse)(nil),     // 232: joule.v1.ListCorrectionsResponse
+	(*GetBudgetResponse)(nil),           // 233: joule.v1.GetBudgetResponse
+	(*GetSupplierResponse)(nil),         // 234: joule.v1.GetSupplierResponse
+	(*SimulateFineResponse)(nil),        // 235: joule.v1.SimulateFineResponse
+	(*GetFineResponse)(nil),             // 236: joule.v1.GetFineResponse
+	(*ListFinesResponse)(nil),           // 237: joule.v1.ListFinesResponse
+	(*ListOffencesResponse)(nil),        // 238: joule.v1.ListOffencesResponse
+	(*ListServicesResponse)(nil),        // 239: joule.v1.ListServicesResponse
+	(*ListGatewaysResponse)(nil),        // 240: joule.v1.ListGatewaysResponse
+	(*AccessResponse)(nil),              // 241: joule.v1.AccessResponse
+	(*ListAccessResponse)(nil),          // 242: joule.v1.ListAccessResponse
+	(*WhoAmIResponse)(nil),              // 243: joule.v1.WhoAmIResponse
+	(*SetApprovalsResponse)(nil),        // 244: joule.v1.SetApprovalsResponse
+	(*SetBoundsResponse)(nil),           // 245: joule.v1.SetBoundsResponse
+	(*OrderResponse)(nil),               // 246: joule.v1.OrderResponse
+	(*GetOrderResponse)(nil),            // 247: joule.v1.GetOrderResponse
+	(*ListOrdersResponse)(nil),          // 248: joule.v1.ListOrdersResponse
+	(*CheckSlipsResponse)(nil),          // 249: joule.v1.CheckSlipsResponse
+	(*CreateInvitationResponse)(nil),    // 250: joule.v1.CreateInvitationResponse
+	(*Invitation)(nil),                  // 251: joule.v1.Invitation
+	(*ListInvitationsResponse)(nil),     // 252: joule.v1.ListInvitationsResponse
+	(*CreateSignInLinkResponse)(nil),    // 253: joule.v1.CreateSignInLinkResponse
+	(*StartWebSessionResponse)(nil),     // 254: joule.v1.StartWebSessionResponse
+	(*ListWebSessionsResponse)(nil),     // 255: joule.v1.ListWebSessionsResponse
+	(*EndWebSessionsResponse)(nil),      // 256: joule.v1.EndWebSessionsResponse
+	(*ListAlertsResponse)(nil),          // 257: joule.v1.ListAlertsResponse
+	(*ListCustomersResponse)(nil),       // 258: joule.v1.ListCustomersResponse
+	(*ListSuppliersResponse)(nil),       // 259: joule.v1.ListSuppliersResponse
+	(*InspectHostsResponse)(nil),        // 260: joule.v1.InspectHostsResponse
+	(*ListJobsResponse)(nil),            // 261: joule.v1.ListJobsResponse
+	(*GetJobResponse)(nil),              // 262: joule.v1.GetJobResponse
+	(*ListEventsResponse)(nil),          // 263: joule.v1.ListEventsResponse
+	(*GetTaskLogResponse)(nil),          // 264: joule.v1.GetTaskLogResponse
+	(*ReadLogResponse)(nil),             // 265: joule.v1.ReadLogResponse
+	(*GetJobMetricsResponse)(nil),       // 266: joule.v1.GetJobMetricsResponse
+	(*EstimateJobResponse)(nil),         // 267: joule.v1.EstimateJobResponse
+	(*GetMarketResponse)(nil),           // 268: joule.v1.GetMarketResponse
+	(*Secret)(nil),                      // 269: joule.v1.Secret
+	(*ListSecretsResponse)(nil),         // 270: joule.v1.ListSecretsResponse
+	(*CreateApiKeyResponse)(nil),        // 271: joule.v1.CreateApiKeyResponse
+	(*ApiKey)(nil),                      // 272: joule.v1.ApiKey
+	(*ListApiKeysResponse)(nil),         // 273: joule.v1.ListApiKeysResponse
+	(*GetReportResponse)(nil),           // 274: joule.v1.GetReportResponse
+	(*ListPaymentsResponse)(nil),        // 275: joule.v1.ListPaymentsResponse
+	(*SearchResponse)(nil),              // 276: joule.v1.SearchResponse
+	(*IssueInvoiceResponse)(nil),        // 277: joule.v1.IssueInvoiceResponse
+	(*CancelInvoiceResponse)(nil),       // 278: joule.v1.CancelInvoiceResponse
+	(*ListInvoicesResponse)(nil),        // 279: joule.v1.ListInvoicesResponse
+	(*GetInvoiceResponse)(nil),          // 280: joule.v1.GetInvoiceResponse
 }
 var file_joule_v1_settlement_proto_depIdxs = []int32{
-	66,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
-	67,  // 1: joule.v1.SetOfferRequest.prices:type_name -> joule.v1.Prices
-	68,  // 2: joule.v1.SetOfferRequest.gpu_prices:type_name -> joule.v1.GpuPrices
-	66,  // 3: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
-	69,  // 4: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
-	66,  // 5: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
+	67,  // 0: joule.v1.CreateCustomerRequest.pay_in:type_name -> joule.v1.Currency
+	68,  // 1: joule.v1.SetOfferRequest.prices:type_name -> joule.v1.Prices
+	69,  // 2: joule.v1.SetOfferRequest.gpu_prices:type_name -> joule.v1.GpuPrices
+	67,  // 3: joule.v1.DepositRequest.currency:type_name -> joule.v1.Currency
+	70,  // 4: joule.v1.WithdrawRequest.party:type_name -> joule.v1.Party
+	67,  // 5: joule.v1.WithdrawRequest.currency:type_name -> joule.v1.Currency
 	24,  // 6: joule.v1.ListAccountsResponse.accounts:type_name -> joule.v1.Account
-	66,  // 7: joule.v1.Account.currency:type_name -> joule.v1.Currency
+	67,  // 7: joule.v1.Account.currency:type_name -> joule.v1.Currency
 	27,  // 8: joule.v1.ListHostsResponse.hosts:type_name -> joule.v1.Host
-	67,  // 9: joule.v1.Host.offer:type_name -> joule.v1.Prices
-	68,  // 10: joule.v1.Host.gpu_prices:type_name -> joule.v1.GpuPrices
-	70,  // 11: joule.v1.Host.location:type_name -> joule.v1.HostLocation
+	68,  // 9: joule.v1.Host.offer:type_name -> joule.v1.Prices
+	69,  // 10: joule.v1.Host.gpu_prices:type_name -> joule.v1.GpuPrices
+	71,  // 11: joule.v1.Host.location:type_name -> joule.v1.HostLocation
 	30,  // 12: joule.v1.ListLeasesResponse.leases:type_name -> joule.v1.Lease
-	67,  // 13: joule.v1.Lease.prices:type_name -> joule.v1.Prices
-	71,  // 14: joule.v1.Lease.resources:type_name -> joule.v1.Resources
-	72,  // 15: joule.v1.Lease.billed:type_name -> joule.v1.Totals
-	72,  // 16: joule.v1.Lease.refused:type_name -> joule.v1.Totals
-	66,  // 17: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
-	72,  // 18: joule.v1.Lease.standby:type_name -> joule.v1.Totals
+	68,  // 13: joule.v1.Lease.prices:type_name -> joule.v1.Prices
+	72,  // 14: joule.v1.Lease.resources:type_name -> joule.v1.Resources
+	73,  // 15: joule.v1.Lease.billed:type_name -> joule.v1.Totals
+	73,  // 16: joule.v1.Lease.refused:type_name -> joule.v1.Totals
+	67,  // 17: joule.v1.Lease.pay_in:type_name -> joule.v1.Currency
+	73,  // 18: joule.v1.Lease.standby:type_name -> joule.v1.Totals
 	30,  // 19: joule.v1.ExplainLeaseResponse.lease:type_name -> joule.v1.Lease
 	34,  // 20: joule.v1.ExplainLeaseResponse.cost:type_name -> joule.v1.CostLine
 	35,  // 21: joule.v1.ExplainLeaseResponse.conversions:type_name -> joule.v1.Conversion
 	36,  // 22: joule.v1.ExplainLeaseResponse.entries:type_name -> joule.v1.JournalEntry
 	33,  // 23: joule.v1.ExplainLeaseResponse.gpu_use:type_name -> joule.v1.GPUUse
-	66,  // 24: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
+	67,  // 24: joule.v1.JournalEntry.currency:type_name -> joule.v1.Currency
 	30,  // 25: joule.v1.GetBillResponse.leases:type_name -> joule.v1.Lease
 	39,  // 26: joule.v1.GetBillResponse.suppliers:type_name -> joule.v1.SupplierSum
-	65,  // 27: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
-	66,  // 28: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
+	66,  // 27: joule.v1.GetBillResponse.proof:type_name -> joule.v1.GetBillResponse.Proof
+	67,  // 28: joule.v1.GetStatementRequest.currency:type_name -> joule.v1.Currency
 	36,  // 29: joule.v1.GetStatementResponse.entries:type_name -> joule.v1.JournalEntry
 	42,  // 30: joule.v1.GetStatementResponse.accounts:type_name -> joule.v1.StatementAccount
-	66,  // 31: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
-	73,  // 32: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
-	74,  // 33: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
-	75,  // 34: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
-	76,  // 35: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
-	77,  // 36: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
-	78,  // 37: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
-	79,  // 38: joule.v1.GetPolicyResponse.dollar_payouts:type_name -> joule.v1.DollarPayouts
+	67,  // 31: joule.v1.StatementAccount.currency:type_name -> joule.v1.Currency
+	74,  // 32: joule.v1.GetPolicyResponse.guard:type_name -> joule.v1.RateGuard
+	75,  // 33: joule.v1.GetPolicyResponse.stake:type_name -> joule.v1.StakePolicy
+	76,  // 34: joule.v1.GetPolicyResponse.fines:type_name -> joule.v1.FineSchedule
+	77,  // 35: joule.v1.GetPolicyResponse.approvals:type_name -> joule.v1.ApprovalPolicy
+	78,  // 36: joule.v1.GetPolicyResponse.bounds:type_name -> joule.v1.Bounds
+	79,  // 37: joule.v1.GetPolicyResponse.earned_stake:type_name -> joule.v1.EarnedStake
+	80,  // 38: joule.v1.GetPolicyResponse.dollar_payouts:type_name -> joule.v1.DollarPayouts
 	49,  // 39: joule.v1.ListPoolsResponse.pools:type_name -> joule.v1.Pool
 	49,  // 40: joule.v1.GetPoolResponse.pool:type_name -> joule.v1.Pool
 	53,  // 41: joule.v1.GetPoolResponse.members:type_name -> joule.v1.PoolMember
 	54,  // 42: joule.v1.GetPoolResponse.moves:type_name -> joule.v1.SlotMove
 	52,  // 43: joule.v1.GetPoolResponse.size:type_name -> joule.v1.PoolSize
 	54,  // 44: joule.v1.MoveSlotResponse.move:type_name -> joule.v1.SlotMove
-	66,  // 45: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
-	61,  // 46: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
-	62,  // 47: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
-	71,  // 48: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
-	71,  // 49: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
-	71,  // 50: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
-	71,  // 51: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
-	0,   // 52: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
-	80,  // 53: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
-	81,  // 54: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
-	82,  // 55: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
-	83,  // 56: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
-	2,   // 57: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
-	84,  // 58: joule.v1.SettlementService.SuspendSupplier:input_type -> joule.v1.SuspendSupplierRequest
-	85,  // 59: joule.v1.SettlementService.ResumeSupplier:input_type -> joule.v1.ResumeSupplierRequest
-	4,   // 60: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
-	6,   // 61: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
-	8,   // 62: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
-	10,  // 63: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
-	12,  // 64: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
-	14,  // 65: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
-	16,  // 66: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
-	18,  // 67: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
-	20,  // 68: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
-	86,  // 69: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
-	87,  // 70: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
-	88,  // 71: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
-	89,  // 72: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
-	90,  // 73: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
-	91,  // 74: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
-	92,  // 75: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
-	93,  // 76: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
-	94,  // 77: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
-	95,  // 78: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
-	96,  // 79: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
-	97,  // 80: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
-	98,  // 81: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
-	99,  // 82: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
-	100, // 83: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
-	101, // 84: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
-	102, // 85: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
-	103, // 86: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
-	104, // 87: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
-	105, // 88: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
-	106, // 89: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
-	107, // 90: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
-	108, // 91: joule.v1.SettlementService.SetDollarPayouts:input_type -> joule.v1.SetDollarPayoutsRequest
-	109, // 92: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
-	110, // 93: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
-	111, // 94: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
-	112, // 95: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
-	113, // 96: joule.v1.SettlementService.SetCountry:input_type -> joule.v1.SetCountryRequest
-	114, // 97: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
-	115, // 98: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
-	116, // 99: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
-	117, // 100: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
-	118, // 101: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
-	119, // 102: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
-	120, // 103: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
-	121, // 104: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
-	22,  // 105: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
-	25,  // 106: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
-	28,  // 107: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
-	31,  // 108: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
-	37,  // 109: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
-	40,  // 110: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
-	43,  // 111: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
-	45,  // 112: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
-	122, // 113: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
-	123, // 114: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
-	124, // 115: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
-	125, // 116: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
-	126, // 117: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
-	127, // 118: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
-	128, // 119: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
-	129, // 120: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
-	130, // 121: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
-	131, // 122: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
-	132, // 123: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
-	133, // 124: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
-	134, // 125: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
-	135, // 126: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
-	136, // 127: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
-	137, // 128: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
-	47,  // 129: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
-	50,  // 130: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
-	55,  // 131: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
-	138, // 132: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
-	139, // 133: joule.v1.SettlementService.ListGateways:input_type -> joule.v1.ListGatewaysRequest
-	63,  // 134: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
-	57,  // 135: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
-	59,  // 136: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
-	140, // 137: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
-	141, // 138: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
-	142, // 139: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
-	143, // 140: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
-	144, // 141: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
-	145, // 142: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
-	146, // 143: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
-	147, // 144: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
-	148, // 145: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
-	149, // 146: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
-	150, // 147: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
-	151, // 148: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
-	152, // 149: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
-	153, // 150: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
-	154, // 151: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
-	155, // 152: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
-	156, // 153: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
-	157, // 154: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
-	158, // 155: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
-	159, // 156: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
-	160, // 157: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
-	161, // 158: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
-	162, // 159: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
-	163, // 160: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
-	164, // 161: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
-	165, // 162: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
-	166, // 163: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
-	167, // 164: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
-	168, // 165: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
-	169, // 166: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
-	170, // 167: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
-	171, // 168: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
-	172, // 169: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
-	173, // 170: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
-	174, // 171: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
-	175, // 172: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
-	176, // 173: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
-	177, // 174: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
-	178, // 175: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
-	179, // 176: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
-	180, // 177: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
-	181, // 178: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
-	182, // 179: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
-	183, // 180: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
-	1,   // 181: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
-	184, // 182: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
-	185, // 183: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
-	186, // 184: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
-	187, // 185: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
-	3,   // 186: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
-	188, // 187: joule.v1.SettlementService.SuspendSupplier:output_type -> joule.v1.SuspendSupplierResponse
-	189, // 188: joule.v1.SettlementService.ResumeSupplier:output_type -> joule.v1.ResumeSupplierResponse
-	5,   // 189: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
-	7,   // 190: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
-	9,   // 191: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
-	11,  // 192: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
-	13,  // 193: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
-	15,  // 194: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
-	17,  // 195: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
-	19,  // 196: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
-	21,  // 197: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
-	190, // 198: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
-	191, // 199: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
-	192, // 200: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
-	193, // 201: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
-	194, // 202: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
-	194, // 203: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
-	195, // 204: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
-	196, // 205: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
-	197, // 206: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
-	198, // 207: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
-	194, // 208: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
-	199, // 209: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	200, // 210: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
-	201, // 211: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
-	202, // 212: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
-	203, // 213: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
-	204, // 214: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
-	205, // 215: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
-	206, // 216: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
-	207, // 217: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
-	208, // 218: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
-	209, // 219: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
-	210, // 220: joule.v1.SettlementService.SetDollarPayouts:output_type -> joule.v1.SetDollarPayoutsResponse
-	211, // 221: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
-	212, // 222: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
-	213, // 223: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
-	214, // 224: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
-	70,  // 225: joule.v1.SettlementService.SetCountry:output_type -> joule.v1.HostLocation
-	215, // 226: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
-	216, // 227: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
-	217, // 228: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
-	218, // 229: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
-	219, // 230: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
-	220, // 231: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
-	221, // 232: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
-	222, // 233: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
-	23,  // 234: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
-	26,  // 235: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
-	29,  // 236: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
-	32,  // 237: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
-	38,  // 238: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
-	41,  // 239: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
-	44,  // 240: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
-	46,  // 241: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
-	223, // 242: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
-	224, // 243: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
-	225, // 244: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
-	226, // 245: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
-	227, // 246: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
-	199, // 247: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
-	228, // 248: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
-	229, // 249: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
-	230, // 250: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
-	231, // 251: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
-	232, // 252: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
-	233, // 253: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
-	234, // 254: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
-	235, // 255: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
-	236, // 256: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
-	237, // 257: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
-	48,  // 258: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
-	51,  // 259: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
-	56,  // 260: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
-	238, // 261: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
-	239, // 262: joule.v1.SettlementService.ListGateways:output_type -> joule.v1.ListGatewaysResponse
-	64,  // 263: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
-	58,  // 264: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
-	60,  // 265: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
-	240, // 266: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
-	240, // 267: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
-	240, // 268: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
-	241, // 269: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
-	242, // 270: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
-	243, // 271: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
-	244, // 272: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
-	245, // 273: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
-	245, // 274: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
-	246, // 275: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
-	247, // 276: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
-	248, // 277: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
-	249, // 278: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
-	250, // 279: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
-	251, // 280: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
-	252, // 281: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
-	253, // 282: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
-	254, // 283: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
-	255, // 284: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
-	256, // 285: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
-	257, // 286: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
-	258, // 287: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
-	259, // 288: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
-	260, // 289: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
-	261, // 290: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
-	262, // 291: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
-	263, // 292: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
-	264, // 293: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
-	265, // 294: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
-	266, // 295: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
-	267, // 296: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
-	268, // 297: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
-	268, // 298: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
-	269, // 299: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
-	270, // 300: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
-	271, // 301: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
-	272, // 302: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
-	273, // 303: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
-	274, // 304: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
-	275, // 305: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
-	276, // 306: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
-	277, // 307: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
-	278, // 308: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
-	279, // 309: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
-	181, // [181:310] is the sub-list for method output_type
-	52,  // [52:181] is the sub-list for method input_type
-	52,  // [52:52] is the sub-list for extension type_name
-	52,  // [52:52] is the sub-list for extension extendee
-	0,   // [0:52] is the sub-list for field type_name
+	67,  // 45: joule.v1.GetCustomerResponse.pay_in:type_name -> joule.v1.Currency
+	62,  // 46: joule.v1.GetCapacityResponse.hosts:type_name -> joule.v1.CapacityOfHosts
+	63,  // 47: joule.v1.GetCapacityResponse.unplaced:type_name -> joule.v1.UnplacedWork
+	61,  // 48: joule.v1.GetCapacityResponse.customers:type_name -> joule.v1.CustomerUse
+	72,  // 49: joule.v1.CapacityOfHosts.total:type_name -> joule.v1.Resources
+	72,  // 50: joule.v1.CapacityOfHosts.used:type_name -> joule.v1.Resources
+	72,  // 51: joule.v1.CapacityOfHosts.standby:type_name -> joule.v1.Resources
+	72,  // 52: joule.v1.CapacityOfHosts.free:type_name -> joule.v1.Resources
+	0,   // 53: joule.v1.SettlementService.CreateCustomer:input_type -> joule.v1.CreateCustomerRequest
+	81,  // 54: joule.v1.SettlementService.SuspendCustomer:input_type -> joule.v1.SuspendCustomerRequest
+	82,  // 55: joule.v1.SettlementService.ResumeCustomer:input_type -> joule.v1.ResumeCustomerRequest
+	83,  // 56: joule.v1.SettlementService.CloseCustomer:input_type -> joule.v1.CloseCustomerRequest
+	84,  // 57: joule.v1.SettlementService.SetCreditLine:input_type -> joule.v1.SetCreditLineRequest
+	2,   // 58: joule.v1.SettlementService.CreateSupplier:input_type -> joule.v1.CreateSupplierRequest
+	85,  // 59: joule.v1.SettlementService.SuspendSupplier:input_type -> joule.v1.SuspendSupplierRequest
+	86,  // 60: joule.v1.SettlementService.ResumeSupplier:input_type -> joule.v1.ResumeSupplierRequest
+	4,   // 61: joule.v1.SettlementService.EnrollHost:input_type -> joule.v1.EnrollHostRequest
+	6,   // 62: joule.v1.SettlementService.SetOffer:input_type -> joule.v1.SetOfferRequest
+	8,   // 63: joule.v1.SettlementService.SetRate:input_type -> joule.v1.SetRateRequest
+	10,  // 64: joule.v1.SettlementService.SetPolicy:input_type -> joule.v1.SetPolicyRequest
+	12,  // 65: joule.v1.SettlementService.Deposit:input_type -> joule.v1.DepositRequest
+	14,  // 66: joule.v1.SettlementService.Mint:input_type -> joule.v1.MintRequest
+	16,  // 67: joule.v1.SettlementService.Withdraw:input_type -> joule.v1.WithdrawRequest
+	18,  // 68: joule.v1.SettlementService.TopUpLease:input_type -> joule.v1.TopUpLeaseRequest
+	20,  // 69: joule.v1.SettlementService.CloseLease:input_type -> joule.v1.CloseLeaseRequest
+	87,  // 70: joule.v1.SettlementService.RequestWithdrawal:input_type -> joule.v1.RequestWithdrawalRequest
+	88,  // 71: joule.v1.SettlementService.ConfirmWithdrawal:input_type -> joule.v1.ConfirmWithdrawalRequest
+	89,  // 72: joule.v1.SettlementService.ConfirmBatch:input_type -> joule.v1.ConfirmBatchRequest
+	90,  // 73: joule.v1.SettlementService.FailWithdrawal:input_type -> joule.v1.FailWithdrawalRequest
+	91,  // 74: joule.v1.SettlementService.ClaimWithdrawal:input_type -> joule.v1.ClaimWithdrawalRequest
+	92,  // 75: joule.v1.SettlementService.StartPayout:input_type -> joule.v1.StartPayoutRequest
+	93,  // 76: joule.v1.SettlementService.ReversePayment:input_type -> joule.v1.ReversePaymentRequest
+	94,  // 77: joule.v1.SettlementService.RestrictPayouts:input_type -> joule.v1.RestrictPayoutsRequest
+	95,  // 78: joule.v1.SettlementService.ConfirmRecovery:input_type -> joule.v1.ConfirmRecoveryRequest
+	96,  // 79: joule.v1.SettlementService.SupplierDeposit:input_type -> joule.v1.SupplierDepositRequest
+	97,  // 80: joule.v1.SettlementService.CancelWithdrawal:input_type -> joule.v1.CancelWithdrawalRequest
+	98,  // 81: joule.v1.SettlementService.SetPayoutAddress:input_type -> joule.v1.SetPayoutAddressRequest
+	99,  // 82: joule.v1.SettlementService.AddReceiver:input_type -> joule.v1.AddReceiverRequest
+	100, // 83: joule.v1.SettlementService.RemoveReceiver:input_type -> joule.v1.RemoveReceiverRequest
+	101, // 84: joule.v1.SettlementService.TestReceiver:input_type -> joule.v1.TestReceiverRequest
+	102, // 85: joule.v1.SettlementService.OverrideRate:input_type -> joule.v1.OverrideRateRequest
+	103, // 86: joule.v1.SettlementService.SetRateGuard:input_type -> joule.v1.SetRateGuardRequest
+	104, // 87: joule.v1.SettlementService.CorrectLease:input_type -> joule.v1.CorrectLeaseRequest
+	105, // 88: joule.v1.SettlementService.CorrectDeposit:input_type -> joule.v1.CorrectDepositRequest
+	106, // 89: joule.v1.SettlementService.WriteOffDebt:input_type -> joule.v1.WriteOffDebtRequest
+	107, // 90: joule.v1.SettlementService.SetStakePolicy:input_type -> joule.v1.SetStakePolicyRequest
+	108, // 91: joule.v1.SettlementService.SetEarnedStake:input_type -> joule.v1.SetEarnedStakeRequest
+	109, // 92: joule.v1.SettlementService.SetDollarPayouts:input_type -> joule.v1.SetDollarPayoutsRequest
+	110, // 93: joule.v1.SettlementService.Bond:input_type -> joule.v1.BondRequest
+	111, // 94: joule.v1.SettlementService.Unbond:input_type -> joule.v1.UnbondRequest
+	112, // 95: joule.v1.SettlementService.BuyStake:input_type -> joule.v1.BuyStakeRequest
+	113, // 96: joule.v1.SettlementService.RetireHost:input_type -> joule.v1.RetireHostRequest
+	114, // 97: joule.v1.SettlementService.SetCountry:input_type -> joule.v1.SetCountryRequest
+	115, // 98: joule.v1.SettlementService.SetFineSchedule:input_type -> joule.v1.SetFineScheduleRequest
+	116, // 99: joule.v1.SettlementService.IssueFine:input_type -> joule.v1.IssueFineRequest
+	117, // 100: joule.v1.SettlementService.ProposeFine:input_type -> joule.v1.ProposeFineRequest
+	118, // 101: joule.v1.SettlementService.ApproveFine:input_type -> joule.v1.ApproveFineRequest
+	119, // 102: joule.v1.SettlementService.AppealFine:input_type -> joule.v1.AppealFineRequest
+	120, // 103: joule.v1.SettlementService.VoidFine:input_type -> joule.v1.VoidFineRequest
+	121, // 104: joule.v1.SettlementService.ReportLease:input_type -> joule.v1.ReportLeaseRequest
+	122, // 105: joule.v1.SettlementService.GetReportEvidence:input_type -> joule.v1.GetReportEvidenceRequest
+	22,  // 106: joule.v1.SettlementService.ListAccounts:input_type -> joule.v1.ListAccountsRequest
+	25,  // 107: joule.v1.SettlementService.ListHosts:input_type -> joule.v1.ListHostsRequest
+	28,  // 108: joule.v1.SettlementService.ListLeases:input_type -> joule.v1.ListLeasesRequest
+	31,  // 109: joule.v1.SettlementService.ExplainLease:input_type -> joule.v1.ExplainLeaseRequest
+	37,  // 110: joule.v1.SettlementService.GetBill:input_type -> joule.v1.GetBillRequest
+	40,  // 111: joule.v1.SettlementService.GetStatement:input_type -> joule.v1.GetStatementRequest
+	43,  // 112: joule.v1.SettlementService.GetStatus:input_type -> joule.v1.GetStatusRequest
+	45,  // 113: joule.v1.SettlementService.GetPolicy:input_type -> joule.v1.GetPolicyRequest
+	123, // 114: joule.v1.SettlementService.ListRates:input_type -> joule.v1.ListRatesRequest
+	124, // 115: joule.v1.SettlementService.ListWithdrawals:input_type -> joule.v1.ListWithdrawalsRequest
+	125, // 116: joule.v1.SettlementService.ListPayoutAddresses:input_type -> joule.v1.ListPayoutAddressesRequest
+	126, // 117: joule.v1.SettlementService.ReportCashier:input_type -> joule.v1.ReportCashierRequest
+	127, // 118: joule.v1.SettlementService.GetPaymentLink:input_type -> joule.v1.GetPaymentLinkRequest
+	128, // 119: joule.v1.SettlementService.GetPayoutAddress:input_type -> joule.v1.GetPayoutAddressRequest
+	129, // 120: joule.v1.SettlementService.GetSupplierFunds:input_type -> joule.v1.GetSupplierFundsRequest
+	130, // 121: joule.v1.SettlementService.ListReceivers:input_type -> joule.v1.ListReceiversRequest
+	131, // 122: joule.v1.SettlementService.SuggestOffers:input_type -> joule.v1.SuggestOffersRequest
+	132, // 123: joule.v1.SettlementService.ListCorrections:input_type -> joule.v1.ListCorrectionsRequest
+	133, // 124: joule.v1.SettlementService.GetBudget:input_type -> joule.v1.GetBudgetRequest
+	134, // 125: joule.v1.SettlementService.GetSupplier:input_type -> joule.v1.GetSupplierRequest
+	135, // 126: joule.v1.SettlementService.SimulateFine:input_type -> joule.v1.SimulateFineRequest
+	136, // 127: joule.v1.SettlementService.GetFine:input_type -> joule.v1.GetFineRequest
+	137, // 128: joule.v1.SettlementService.ListFines:input_type -> joule.v1.ListFinesRequest
+	138, // 129: joule.v1.SettlementService.ListOffences:input_type -> joule.v1.ListOffencesRequest
+	47,  // 130: joule.v1.SettlementService.ListPools:input_type -> joule.v1.ListPoolsRequest
+	50,  // 131: joule.v1.SettlementService.GetPool:input_type -> joule.v1.GetPoolRequest
+	55,  // 132: joule.v1.SettlementService.MoveSlot:input_type -> joule.v1.MoveSlotRequest
+	139, // 133: joule.v1.SettlementService.ListServices:input_type -> joule.v1.ListServicesRequest
+	140, // 134: joule.v1.SettlementService.ListGateways:input_type -> joule.v1.ListGatewaysRequest
+	64,  // 135: joule.v1.SettlementService.DrainHost:input_type -> joule.v1.DrainHostRequest
+	57,  // 136: joule.v1.SettlementService.GetCustomer:input_type -> joule.v1.GetCustomerRequest
+	59,  // 137: joule.v1.SettlementService.GetCapacity:input_type -> joule.v1.GetCapacityRequest
+	141, // 138: joule.v1.SettlementService.GrantAccess:input_type -> joule.v1.GrantAccessRequest
+	142, // 139: joule.v1.SettlementService.RotateAccess:input_type -> joule.v1.RotateAccessRequest
+	143, // 140: joule.v1.SettlementService.RevokeAccess:input_type -> joule.v1.RevokeAccessRequest
+	144, // 141: joule.v1.SettlementService.ListAccess:input_type -> joule.v1.ListAccessRequest
+	145, // 142: joule.v1.SettlementService.WhoAmI:input_type -> joule.v1.WhoAmIRequest
+	146, // 143: joule.v1.SettlementService.SetApprovals:input_type -> joule.v1.SetApprovalsRequest
+	147, // 144: joule.v1.SettlementService.SetBounds:input_type -> joule.v1.SetBoundsRequest
+	148, // 145: joule.v1.SettlementService.ApproveOrder:input_type -> joule.v1.ApproveOrderRequest
+	149, // 146: joule.v1.SettlementService.RefuseOrder:input_type -> joule.v1.RefuseOrderRequest
+	150, // 147: joule.v1.SettlementService.GetOrder:input_type -> joule.v1.GetOrderRequest
+	151, // 148: joule.v1.SettlementService.ListOrders:input_type -> joule.v1.ListOrdersRequest
+	152, // 149: joule.v1.SettlementService.CheckSlips:input_type -> joule.v1.CheckSlipsRequest
+	153, // 150: joule.v1.SettlementService.CreateInvitation:input_type -> joule.v1.CreateInvitationRequest
+	154, // 151: joule.v1.SettlementService.RevokeInvitation:input_type -> joule.v1.RevokeInvitationRequest
+	155, // 152: joule.v1.SettlementService.ListInvitations:input_type -> joule.v1.ListInvitationsRequest
+	156, // 153: joule.v1.SettlementService.CreateSignInLink:input_type -> joule.v1.CreateSignInLinkRequest
+	157, // 154: joule.v1.SettlementService.StartWebSession:input_type -> joule.v1.StartWebSessionRequest
+	158, // 155: joule.v1.SettlementService.ListWebSessions:input_type -> joule.v1.ListWebSessionsRequest
+	159, // 156: joule.v1.SettlementService.EndWebSessions:input_type -> joule.v1.EndWebSessionsRequest
+	160, // 157: joule.v1.SettlementService.ListAlerts:input_type -> joule.v1.ListAlertsRequest
+	161, // 158: joule.v1.SettlementService.ListCustomers:input_type -> joule.v1.ListCustomersRequest
+	162, // 159: joule.v1.SettlementService.ListSuppliers:input_type -> joule.v1.ListSuppliersRequest
+	163, // 160: joule.v1.SettlementService.InspectHosts:input_type -> joule.v1.InspectHostsRequest
+	164, // 161: joule.v1.SettlementService.ListJobs:input_type -> joule.v1.ListJobsRequest
+	165, // 162: joule.v1.SettlementService.GetJob:input_type -> joule.v1.GetJobRequest
+	166, // 163: joule.v1.SettlementService.ListEvents:input_type -> joule.v1.ListEventsRequest
+	167, // 164: joule.v1.SettlementService.GetTaskLog:input_type -> joule.v1.GetTaskLogRequest
+	168, // 165: joule.v1.SettlementService.ReadLog:input_type -> joule.v1.ReadLogRequest
+	169, // 166: joule.v1.SettlementService.GetJobMetrics:input_type -> joule.v1.GetJobMetricsRequest
+	170, // 167: joule.v1.SettlementService.EstimateJob:input_type -> joule.v1.EstimateJobRequest
+	171, // 168: joule.v1.SettlementService.GetMarket:input_type -> joule.v1.GetMarketRequest
+	172, // 169: joule.v1.SettlementService.SetSecret:input_type -> joule.v1.SetSecretRequest
+	173, // 170: joule.v1.SettlementService.RemoveSecret:input_type -> joule.v1.RemoveSecretRequest
+	174, // 171: joule.v1.SettlementService.ListSecrets:input_type -> joule.v1.ListSecretsRequest
+	175, // 172: joule.v1.SettlementService.CreateApiKey:input_type -> joule.v1.CreateApiKeyRequest
+	176, // 173: joule.v1.SettlementService.RevokeApiKey:input_type -> joule.v1.RevokeApiKeyRequest
+	177, // 174: joule.v1.SettlementService.ListApiKeys:input_type -> joule.v1.ListApiKeysRequest
+	178, // 175: joule.v1.SettlementService.GetReport:input_type -> joule.v1.GetReportRequest
+	179, // 176: joule.v1.SettlementService.ListPayments:input_type -> joule.v1.ListPaymentsRequest
+	180, // 177: joule.v1.SettlementService.Search:input_type -> joule.v1.SearchRequest
+	181, // 178: joule.v1.SettlementService.IssueInvoice:input_type -> joule.v1.IssueInvoiceRequest
+	182, // 179: joule.v1.SettlementService.CancelInvoice:input_type -> joule.v1.CancelInvoiceRequest
+	183, // 180: joule.v1.SettlementService.ListInvoices:input_type -> joule.v1.ListInvoicesRequest
+	184, // 181: joule.v1.SettlementService.GetInvoice:input_type -> joule.v1.GetInvoiceRequest
+	1,   // 182: joule.v1.SettlementService.CreateCustomer:output_type -> joule.v1.CreateCustomerResponse
+	185, // 183: joule.v1.SettlementService.SuspendCustomer:output_type -> joule.v1.SuspendCustomerResponse
+	186, // 184: joule.v1.SettlementService.ResumeCustomer:output_type -> joule.v1.ResumeCustomerResponse
+	187, // 185: joule.v1.SettlementService.CloseCustomer:output_type -> joule.v1.CloseCustomerResponse
+	188, // 186: joule.v1.SettlementService.SetCreditLine:output_type -> joule.v1.SetCreditLineResponse
+	3,   // 187: joule.v1.SettlementService.CreateSupplier:output_type -> joule.v1.CreateSupplierResponse
+	189, // 188: joule.v1.SettlementService.SuspendSupplier:output_type -> joule.v1.SuspendSupplierResponse
+	190, // 189: joule.v1.SettlementService.ResumeSupplier:output_type -> joule.v1.ResumeSupplierResponse
+	5,   // 190: joule.v1.SettlementService.EnrollHost:output_type -> joule.v1.EnrollHostResponse
+	7,   // 191: joule.v1.SettlementService.SetOffer:output_type -> joule.v1.SetOfferResponse
+	9,   // 192: joule.v1.SettlementService.SetRate:output_type -> joule.v1.SetRateResponse
+	11,  // 193: joule.v1.SettlementService.SetPolicy:output_type -> joule.v1.SetPolicyResponse
+	13,  // 194: joule.v1.SettlementService.Deposit:output_type -> joule.v1.DepositResponse
+	15,  // 195: joule.v1.SettlementService.Mint:output_type -> joule.v1.MintResponse
+	17,  // 196: joule.v1.SettlementService.Withdraw:output_type -> joule.v1.WithdrawResponse
+	19,  // 197: joule.v1.SettlementService.TopUpLease:output_type -> joule.v1.TopUpLeaseResponse
+	21,  // 198: joule.v1.SettlementService.CloseLease:output_type -> joule.v1.CloseLeaseResponse
+	191, // 199: joule.v1.SettlementService.RequestWithdrawal:output_type -> joule.v1.RequestWithdrawalResponse
+	192, // 200: joule.v1.SettlementService.ConfirmWithdrawal:output_type -> joule.v1.ConfirmWithdrawalResponse
+	193, // 201: joule.v1.SettlementService.ConfirmBatch:output_type -> joule.v1.ConfirmBatchResponse
+	194, // 202: joule.v1.SettlementService.FailWithdrawal:output_type -> joule.v1.FailWithdrawalResponse
+	195, // 203: joule.v1.SettlementService.ClaimWithdrawal:output_type -> joule.v1.Withdrawal
+	195, // 204: joule.v1.SettlementService.StartPayout:output_type -> joule.v1.Withdrawal
+	196, // 205: joule.v1.SettlementService.ReversePayment:output_type -> joule.v1.ReversePaymentResponse
+	197, // 206: joule.v1.SettlementService.RestrictPayouts:output_type -> joule.v1.RestrictPayoutsResponse
+	198, // 207: joule.v1.SettlementService.ConfirmRecovery:output_type -> joule.v1.ConfirmRecoveryResponse
+	199, // 208: joule.v1.SettlementService.SupplierDeposit:output_type -> joule.v1.SupplierDepositResponse
+	195, // 209: joule.v1.SettlementService.CancelWithdrawal:output_type -> joule.v1.Withdrawal
+	200, // 210: joule.v1.SettlementService.SetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	201, // 211: joule.v1.SettlementService.AddReceiver:output_type -> joule.v1.AddReceiverResponse
+	202, // 212: joule.v1.SettlementService.RemoveReceiver:output_type -> joule.v1.Receiver
+	203, // 213: joule.v1.SettlementService.TestReceiver:output_type -> joule.v1.TestReceiverResponse
+	204, // 214: joule.v1.SettlementService.OverrideRate:output_type -> joule.v1.OverrideRateResponse
+	205, // 215: joule.v1.SettlementService.SetRateGuard:output_type -> joule.v1.SetRateGuardResponse
+	206, // 216: joule.v1.SettlementService.CorrectLease:output_type -> joule.v1.CorrectLeaseResponse
+	207, // 217: joule.v1.SettlementService.CorrectDeposit:output_type -> joule.v1.CorrectDepositResponse
+	208, // 218: joule.v1.SettlementService.WriteOffDebt:output_type -> joule.v1.WriteOffDebtResponse
+	209, // 219: joule.v1.SettlementService.SetStakePolicy:output_type -> joule.v1.SetStakePolicyResponse
+	210, // 220: joule.v1.SettlementService.SetEarnedStake:output_type -> joule.v1.SetEarnedStakeResponse
+	211, // 221: joule.v1.SettlementService.SetDollarPayouts:output_type -> joule.v1.SetDollarPayoutsResponse
+	212, // 222: joule.v1.SettlementService.Bond:output_type -> joule.v1.BondResponse
+	213, // 223: joule.v1.SettlementService.Unbond:output_type -> joule.v1.UnbondResponse
+	214, // 224: joule.v1.SettlementService.BuyStake:output_type -> joule.v1.BuyStakeResponse
+	215, // 225: joule.v1.SettlementService.RetireHost:output_type -> joule.v1.RetireHostResponse
+	71,  // 226: joule.v1.SettlementService.SetCountry:output_type -> joule.v1.HostLocation
+	216, // 227: joule.v1.SettlementService.SetFineSchedule:output_type -> joule.v1.SetFineScheduleResponse
+	217, // 228: joule.v1.SettlementService.IssueFine:output_type -> joule.v1.IssueFineResponse
+	218, // 229: joule.v1.SettlementService.ProposeFine:output_type -> joule.v1.ProposeFineResponse
+	219, // 230: joule.v1.SettlementService.ApproveFine:output_type -> joule.v1.ApproveFineResponse
+	220, // 231: joule.v1.SettlementService.AppealFine:output_type -> joule.v1.AppealFineResponse
+	221, // 232: joule.v1.SettlementService.VoidFine:output_type -> joule.v1.VoidFineResponse
+	222, // 233: joule.v1.SettlementService.ReportLease:output_type -> joule.v1.ReportLeaseResponse
+	223, // 234: joule.v1.SettlementService.GetReportEvidence:output_type -> joule.v1.GetReportEvidenceResponse
+	23,  // 235: joule.v1.SettlementService.ListAccounts:output_type -> joule.v1.ListAccountsResponse
+	26,  // 236: joule.v1.SettlementService.ListHosts:output_type -> joule.v1.ListHostsResponse
+	29,  // 237: joule.v1.SettlementService.ListLeases:output_type -> joule.v1.ListLeasesResponse
+	32,  // 238: joule.v1.SettlementService.ExplainLease:output_type -> joule.v1.ExplainLeaseResponse
+	38,  // 239: joule.v1.SettlementService.GetBill:output_type -> joule.v1.GetBillResponse
+	41,  // 240: joule.v1.SettlementService.GetStatement:output_type -> joule.v1.GetStatementResponse
+	44,  // 241: joule.v1.SettlementService.GetStatus:output_type -> joule.v1.GetStatusResponse
+	46,  // 242: joule.v1.SettlementService.GetPolicy:output_type -> joule.v1.GetPolicyResponse
+	224, // 243: joule.v1.SettlementService.ListRates:output_type -> joule.v1.ListRatesResponse
+	225, // 244: joule.v1.SettlementService.ListWithdrawals:output_type -> joule.v1.ListWithdrawalsResponse
+	226, // 245: joule.v1.SettlementService.ListPayoutAddresses:output_type -> joule.v1.ListPayoutAddressesResponse
+	227, // 246: joule.v1.SettlementService.ReportCashier:output_type -> joule.v1.ReportCashierResponse
+	228, // 247: joule.v1.SettlementService.GetPaymentLink:output_type -> joule.v1.GetPaymentLinkResponse
+	200, // 248: joule.v1.SettlementService.GetPayoutAddress:output_type -> joule.v1.PayoutAddress
+	229, // 249: joule.v1.SettlementService.GetSupplierFunds:output_type -> joule.v1.SupplierFunds
+	230, // 250: joule.v1.SettlementService.ListReceivers:output_type -> joule.v1.ListReceiversResponse
+	231, // 251: joule.v1.SettlementService.SuggestOffers:output_type -> joule.v1.SuggestOffersResponse
+	232, // 252: joule.v1.SettlementService.ListCorrections:output_type -> joule.v1.ListCorrectionsResponse
+	233, // 253: joule.v1.SettlementService.GetBudget:output_type -> joule.v1.GetBudgetResponse
+	234, // 254: joule.v1.SettlementService.GetSupplier:output_type -> joule.v1.GetSupplierResponse
+	235, // 255: joule.v1.SettlementService.SimulateFine:output_type -> joule.v1.SimulateFineResponse
+	236, // 256: joule.v1.SettlementService.GetFine:output_type -> joule.v1.GetFineResponse
+	237, // 257: joule.v1.SettlementService.ListFines:output_type -> joule.v1.ListFinesResponse
+	238, // 258: joule.v1.SettlementService.ListOffences:output_type -> joule.v1.ListOffencesResponse
+	48,  // 259: joule.v1.SettlementService.ListPools:output_type -> joule.v1.ListPoolsResponse
+	51,  // 260: joule.v1.SettlementService.GetPool:output_type -> joule.v1.GetPoolResponse
+	56,  // 261: joule.v1.SettlementService.MoveSlot:output_type -> joule.v1.MoveSlotResponse
+	239, // 262: joule.v1.SettlementService.ListServices:output_type -> joule.v1.ListServicesResponse
+	240, // 263: joule.v1.SettlementService.ListGateways:output_type -> joule.v1.ListGatewaysResponse
+	65,  // 264: joule.v1.SettlementService.DrainHost:output_type -> joule.v1.DrainHostResponse
+	58,  // 265: joule.v1.SettlementService.GetCustomer:output_type -> joule.v1.GetCustomerResponse
+	60,  // 266: joule.v1.SettlementService.GetCapacity:output_type -> joule.v1.GetCapacityResponse
+	241, // 267: joule.v1.SettlementService.GrantAccess:output_type -> joule.v1.AccessResponse
+	241, // 268: joule.v1.SettlementService.RotateAccess:output_type -> joule.v1.AccessResponse
+	241, // 269: joule.v1.SettlementService.RevokeAccess:output_type -> joule.v1.AccessResponse
+	242, // 270: joule.v1.SettlementService.ListAccess:output_type -> joule.v1.ListAccessResponse
+	243, // 271: joule.v1.SettlementService.WhoAmI:output_type -> joule.v1.WhoAmIResponse
+	244, // 272: joule.v1.SettlementService.SetApprovals:output_type -> joule.v1.SetApprovalsResponse
+	245, // 273: joule.v1.SettlementService.SetBounds:output_type -> joule.v1.SetBoundsResponse
+	246, // 274: joule.v1.SettlementService.ApproveOrder:output_type -> joule.v1.OrderResponse
+	246, // 275: joule.v1.SettlementService.RefuseOrder:output_type -> joule.v1.OrderResponse
+	247, // 276: joule.v1.SettlementService.GetOrder:output_type -> joule.v1.GetOrderResponse
+	248, // 277: joule.v1.SettlementService.ListOrders:output_type -> joule.v1.ListOrdersResponse
+	249, // 278: joule.v1.SettlementService.CheckSlips:output_type -> joule.v1.CheckSlipsResponse
+	250, // 279: joule.v1.SettlementService.CreateInvitation:output_type -> joule.v1.CreateInvitationResponse
+	251, // 280: joule.v1.SettlementService.RevokeInvitation:output_type -> joule.v1.Invitation
+	252, // 281: joule.v1.SettlementService.ListInvitations:output_type -> joule.v1.ListInvitationsResponse
+	253, // 282: joule.v1.SettlementService.CreateSignInLink:output_type -> joule.v1.CreateSignInLinkResponse
+	254, // 283: joule.v1.SettlementService.StartWebSession:output_type -> joule.v1.StartWebSessionResponse
+	255, // 284: joule.v1.SettlementService.ListWebSessions:output_type -> joule.v1.ListWebSessionsResponse
+	256, // 285: joule.v1.SettlementService.EndWebSessions:output_type -> joule.v1.EndWebSessionsResponse
+	257, // 286: joule.v1.SettlementService.ListAlerts:output_type -> joule.v1.ListAlertsResponse
+	258, // 287: joule.v1.SettlementService.ListCustomers:output_type -> joule.v1.ListCustomersResponse
+	259, // 288: joule.v1.SettlementService.ListSuppliers:output_type -> joule.v1.ListSuppliersResponse
+	260, // 289: joule.v1.SettlementService.InspectHosts:output_type -> joule.v1.InspectHostsResponse
+	261, // 290: joule.v1.SettlementService.ListJobs:output_type -> joule.v1.ListJobsResponse
+	262, // 291: joule.v1.SettlementService.GetJob:output_type -> joule.v1.GetJobResponse
+	263, // 292: joule.v1.SettlementService.ListEvents:output_type -> joule.v1.ListEventsResponse
+	264, // 293: joule.v1.SettlementService.GetTaskLog:output_type -> joule.v1.GetTaskLogResponse
+	265, // 294: joule.v1.SettlementService.ReadLog:output_type -> joule.v1.ReadLogResponse
+	266, // 295: joule.v1.SettlementService.GetJobMetrics:output_type -> joule.v1.GetJobMetricsResponse
+	267, // 296: joule.v1.SettlementService.EstimateJob:output_type -> joule.v1.EstimateJobResponse
+	268, // 297: joule.v1.SettlementService.GetMarket:output_type -> joule.v1.GetMarketResponse
+	269, // 298: joule.v1.SettlementService.SetSecret:output_type -> joule.v1.Secret
+	269, // 299: joule.v1.SettlementService.RemoveSecret:output_type -> joule.v1.Secret
+	270, // 300: joule.v1.SettlementService.ListSecrets:output_type -> joule.v1.ListSecretsResponse
+	271, // 301: joule.v1.SettlementService.CreateApiKey:output_type -> joule.v1.CreateApiKeyResponse
+	272, // 302: joule.v1.SettlementService.RevokeApiKey:output_type -> joule.v1.ApiKey
+	273, // 303: joule.v1.SettlementService.ListApiKeys:output_type -> joule.v1.ListApiKeysResponse
+	274, // 304: joule.v1.SettlementService.GetReport:output_type -> joule.v1.GetReportResponse
+	275, // 305: joule.v1.SettlementService.ListPayments:output_type -> joule.v1.ListPaymentsResponse
+	276, // 306: joule.v1.SettlementService.Search:output_type -> joule.v1.SearchResponse
+	277, // 307: joule.v1.SettlementService.IssueInvoice:output_type -> joule.v1.IssueInvoiceResponse
+	278, // 308: joule.v1.SettlementService.CancelInvoice:output_type -> joule.v1.CancelInvoiceResponse
+	279, // 309: joule.v1.SettlementService.ListInvoices:output_type -> joule.v1.ListInvoicesResponse
+	280, // 310: joule.v1.SettlementService.GetInvoice:output_type -> joule.v1.GetInvoiceResponse
+	182, // [182:311] is the sub-list for method output_type
+	53,  // [53:182] is the sub-list for method input_type
+	53,  // [53:53] is the sub-list for extension type_name
+	53,  // [53:53] is the sub-list for extension extendee
+	0,   // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_joule_v1_settlement_proto_init() }
@@ -6174,7 +6287,7 @@ func file_joule_v1_settlement_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_joule_v1_settlement_proto_rawDesc), len(file_joule_v1_settlement_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   66,
+			NumMessages:   67,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

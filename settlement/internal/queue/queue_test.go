@@ -1,0 +1,248 @@
+package queue
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/runjudge"
+	"github.com/joulecloud/joule/internal/testkit"
+	"github.com/joulecloud/joule/settlement/internal/admission"
+	"github.com/joulecloud/joule/settlement/internal/nomadtest"
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+const wholeHost = 4000 // MHz
+
+var oneTask = admission.Quota{Tasks: 1, MemoryMiB: 1 << 20, Waits: true}
+
+// awaitNew waits until two runs hold room, one of which is not among the earlier ones.
+func (r *region) awaitNew(earlier []string) (name string) {
+	r.Helper()
+	for began := time.Now(); time.Since(began) < nomadtest.Wait; time.Sleep(time.Millisecond) {
+		if now, _ := r.placed(); len(now) == 2 && !slices.Contains(earlier, now[1]) {
+			return now[1]
+		}
+	}
+	r.Fatalf("no run has followed %v", earlier)
+	return ""
+}
+
+func TestR8_AnotherTeamsRunPassesASweep(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 2)
+	r.lead()
+	for i := range 100 {
+		if isHeld := r.submit(fmt.Sprint("acme/sweep-", i), wholeHost); isHeld != (i >= 2) {
+			t.Fatalf("run %d of the sweep is held: %t", i, isHeld)
+		}
+	}
+	r.awaitPlaced("acme/sweep-0", "acme/sweep-1")
+	r.wantReason("acme/sweep-2", "number 1 in the queue for CPU and memory")
+	for try := range 20 {
+		name := fmt.Sprint("rival/one-", try)
+		r.submit(name, wholeHost)
+		if place := r.record(name).Place; place != 1 {
+			t.Errorf("%s has the place %d", name, place)
+		}
+		for _, want := range []string{name, fmt.Sprint("acme/sweep-", try+2)} {
+			before, _ := r.placed()
+			r.end(before[max(slices.Index(before, name), 0)], 0, "")
+			if got := r.awaitNew(before); got != want {
+				t.Fatalf("%s has got the free host, want %s", got, want)
+			}
+		}
+	}
+	uses := testkit.Must(r.Customers(t.Context()))
+	if len(uses) != 1 || uses[0].Customer != "acme" || uses[0].CpuMhz != 2*wholeHost || uses[0].WaitingRuns != 78 || uses[0].LongestWaitMs == 0 {
+		t.Errorf("got %v", uses)
+	}
+}
+
+func TestR8_ALargeRunIsNotPassedForEver(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 2)
+	var running []string
+	for i := range 4 {
+		running = append(running, fmt.Sprint("acme/small-", i))
+		r.submit(running[i], wholeHost/2)
+		r.awaitPlaced(slices.Clone(running)...)
+	}
+	r.submit("rival/large", wholeHost)
+	for i := range 4 {
+		r.submit(fmt.Sprint("acme/later-", i), wholeHost/2)
+	}
+	_, allocs := r.placed()
+	slices.SortStableFunc(running, func(a, b string) int { return strings.Compare(allocs[a].NodeID, allocs[b].NodeID) })
+	r.end(running[0], 0, "")
+	r.end(running[2], 0, "")
+	r.releaseAll()
+	names, now := r.placed()
+	if len(names) != 3 || now["acme/later-0"] == nil {
+		t.Fatalf("got %v, want one host kept and the other used", names)
+	}
+	r.wantReason("rival/large", "is kept for it")
+	onKeptHost := running[1]
+	if allocs[onKeptHost].NodeID == now["acme/later-0"].NodeID {
+		onKeptHost = running[3]
+	}
+	r.end(onKeptHost, 0, "")
+	r.releaseAll()
+	if _, now = r.placed(); now["rival/large"] == nil {
+		t.Errorf("the large run hasn't got its host: %v", now)
+	}
+}
+
+func TestR8_AQuotaIsKeptForARunBetweenTwoAttempts(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 2)
+	r.quotas["acme"] = oneTask
+	attached := newRun("acme/first", 100)
+	delete(attached.Meta, nomad.DetachedMeta) // so only its client submits it again
+	if isHeld, _ := r.register(attached, "ada"); !isHeld {
+		t.Error("a run has passed the queue, although another server could pass one too")
+	}
+	r.submit("acme/second", 100)
+	r.submit("acme/third", 100)
+	r.releaseAll()
+	r.awaitPlaced("acme/first")
+	r.wantReason("acme/third", "number 2 of your runs that wait for your quota of 1 task")
+
+	r.end("acme/first", 137, "the host restarted (code: interrupted)")
+	r.releaseAll()
+	r.awaitPlaced()
+	again := testkit.Must(r.read("acme/first")).SetMeta("joule_retry", "1")
+	if isHeld, _ := r.register(again, "somebody"); isHeld {
+		t.Error("the run has lost its turn")
+	}
+	r.releaseAll()
+	r.awaitPlaced("acme/first")
+
+	r.end("acme/first", 3, "")
+	r.releaseAll()
+	r.awaitPlaced("acme/second")
+	retry := testkit.Must(r.read("acme/first")).SetMeta(nomad.RetriesMeta, "1")
+	r.register(retry, "bob")
+	if got := r.record("acme/first"); got.Place != 2 || got.Submitter != "bob" {
+		t.Errorf("a retry has the place %d and the submitter %q", got.Place, got.Submitter)
+	}
+}
+
+func (r *region) read(name string) (*api.Job, error) {
+	team, id, _ := strings.Cut(name, "/")
+	job, _, err := r.nomad.Jobs().Info(id, &api.QueryOptions{Namespace: team})
+	return job, err
+}
+
+func TestR8_ACustomerCannotForgeItsPlace(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	r.submit("acme/small", wholeHost/2)
+	r.submit("rival/blocker", wholeHost/2)
+	r.awaitPlaced("acme/small", "rival/blocker")
+	r.submit("acme/honest", wholeHost/2)
+	forged := newRun("acme/forged", wholeHost/2).SetMeta(runjudge.SubmittedMeta, "1").SetMeta(runjudge.SubmitterMeta, "ada")
+	r.register(forged, "mallory")
+	if got := r.record("acme/forged"); got.Place != 2 || got.Submitter != "mallory" || *forged.Priority != runPriority {
+		t.Errorf("got the place %d, the submitter %q and the priority %d", got.Place, got.Submitter, *forged.Priority)
+	}
+	if isNew := testkit.Must(r.IsNewRun(t.Context(), newRun("acme/small", wholeHost))); !isNew {
+		t.Error("a run that has its turn can grow without waiting")
+	}
+}
+
+func TestR8_ARunThatNoHostSuitsSaysSoAndHoldsNobodyUp(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	r.quotas["acme"] = oneTask
+	for name, want := range map[string]bool{"acme/huge": true, "rival/huge": false} {
+		isHeld, warning := r.register(newRun(name, 2*wholeHost), "ada")
+		if isHeld != want || !strings.HasSuffix(warning, "1 host without so much CPU") {
+			t.Errorf("%s is held: %t, with the warning %q", name, isHeld, warning)
+		}
+	}
+	r.register(newRun("acme/cheap", 100).SetMeta(nomad.MaxHourlyMeta, "0.01"), "ada")
+	r.submit("acme/small", 100)
+	r.releaseAll()
+	r.awaitPlaced("acme/small")
+	r.wantReason("acme/cheap", "no host can take it: 1 host more expensive than the job's price cap. To raise the cap")
+
+	testkit.Must(r.nomad.Nodes().ToggleEligibility(nodeID(0), false, nil))
+	if !r.submit("rival/at-night", 100) {
+		t.Error("a run has gone to Nomad, where it would pass all others when the host returns")
+	}
+	r.wantReason("rival/at-night", "1 host paused, drained or out of order")
+	r.isOld = true
+	if r.submit("rival/during-an-upgrade", 100) {
+		t.Error("a run is held that an older leader would never release")
+	}
+}
+
+// Its shortlist lacks the host that gets free, and the queue is faster than a renewal.
+func TestR8_AnAppsReplacementComesBeforeAnyRun(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	r.submit("acme/first", wholeHost)
+	r.awaitPlaced("acme/first")
+	r.submit("rival/waiting", wholeHost)
+	app := newRun("acme/app", wholeHost)
+	app.Type, app.Meta, app.TaskGroups[0].ReschedulePolicy = new(api.JobTypeService), nil, nil
+	app.TaskGroups[0].Constrain((&nomad.Shortlist{Hosts: []string{"lost"}}).Constraint()).AddAffinity(nomad.HostAffinity("spare", nil, -100))
+	_, _, err := r.nomad.Jobs().Register(app, &api.WriteOptions{Namespace: "acme"})
+	testkit.NoError(t, err)
+	r.lead()
+	testkit.Until(t, nomadtest.Wait/3, "the busy host on the app's shortlist", func() bool {
+		return slices.Contains(nomad.ShortlistOf(testkit.Must(r.read("acme/app")).TaskGroups[0]).Hosts, "h0")
+	})
+	r.end("acme/first", 0, "")
+	r.awaitPlaced("acme/app")
+}
+
+var longQueue = flag.Int("long-queue", 0, "how many runs wait in TestTheCostOfAFreePlace, for its figures; 0: a quick run with 100")
+
+func cpuTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it can't fail for this process
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
+func TestTheCostOfAFreePlace(t *testing.T) {
+	const places = 10
+	r := newRegion(t, 2)
+	r.lead()
+	if *longQueue > 0 { // its work depends on how long the test takes
+		r.background(func(ctx context.Context) { r.records.Follow(ctx, r.State) })
+	}
+	submitted, large := 0, max(*longQueue, 100)
+	var bytes []int64
+	for _, waiting := range []int{large / 10, large} {
+		for ; submitted < waiting+2+places*(1+len(bytes)); submitted++ {
+			r.submit(fmt.Sprint("acme/run-", submitted), wholeHost)
+		}
+		r.record("acme/run-0") // every run gets its record
+		bytesBefore, cpuBefore, longest := r.answerBytes.Load(), cpuTime(), time.Duration(0)
+		for range places {
+			before, _ := r.placed()
+			began := time.Now()
+			r.end(before[0], 0, "")
+			r.awaitNew(before)
+			longest = max(longest, time.Since(began))
+			if *longQueue > 0 {
+				time.Sleep(time.Second) // so that each end causes its own look at the records
+			}
+		}
+		bytes = append(bytes, (r.answerBytes.Load()-bytesBefore)/places)
+		t.Logf("%d runs wait: a free place is assigned within %v, for %d bytes from Nomad and %v of CPU time",
+			waiting, longest.Round(time.Millisecond), bytes[len(bytes)-1], ((cpuTime() - cpuBefore) / places).Round(time.Millisecond))
+	}
+	if bytes[1] > 10*bytes[0] {
+		t.Errorf("ten times as many runs cost %d bytes instead of %d", bytes[1], bytes[0])
+	}
+}

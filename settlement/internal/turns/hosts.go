@@ -1,0 +1,159 @@
+package turns
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/joulecloud/joule/settlement/nomad"
+)
+
+// firstPatience is how long a job first waits for a kept host before it tries another. A run there may never end.
+const firstPatience = 12 * time.Hour
+
+// Kept is the host on which room is kept for a job.
+type Kept struct {
+	Host      string
+	Until     time.Time     // then it chooses again
+	Patience  time.Duration // doubles each time, so that it finally outlasts any run that ends
+	WasPassed bool          // a later run of its kind has found room on a host that suits it
+}
+
+// Outlook says what a host offers once its runs have ended.
+type Outlook struct {
+	Lasting   *nomad.Node // with the room that its services leave
+	OldestRun time.Time   // when that was placed
+}
+
+// hosts hands out room to one job after another.
+type hosts struct {
+	in   *Input
+	free []*nomad.Node // less the room that Nomad is about to give away
+	open []*nomad.Node // less the kept room too
+	kept map[nomad.JobID]Kept
+
+	keepers  []keeper
+	keeps    map[string]bool // the namespaces whose jobs in Nomad keep a host
+	isFull   map[string]bool // the shapes that have found no room. Room only shrinks, so a long queue costs little
+	inNomad  map[string]bool // the shapes of which Nomad can't place a run
+	fitSpace nomad.Fit
+}
+
+type keeper struct {
+	*Job
+	host int
+}
+
+func newHosts(in *Input) *hosts {
+	return &hosts{in: in, free: slices.Clone(in.Hosts), open: slices.Clone(in.Hosts), kept: map[nomad.JobID]Kept{},
+		keeps: map[string]bool{}, isFull: map[string]bool{}, inNomad: map[string]bool{}}
+}
+
+func (h *hosts) fits(job *Job, node *nomad.Node) bool { return job.Need.FitOn(node, &h.fitSpace) == "" }
+
+// offer reports whether a queued run can start. It keeps room for a job that finds none.
+func (h *hosts) offer(job *Job) bool {
+	if job.Stage == Queued && h.isFull[job.Shape] {
+		return false
+	}
+	i := slices.IndexFunc(job.Suits, func(host int) bool { return h.fits(job, h.open[host]) })
+	if job.Stage == Queued {
+		h.notePassing(job)
+	}
+	switch {
+	case i < 0:
+		h.isFull[job.Shape] = job.Stage == Queued
+		h.keepRoom(job)
+	case job.Stage == Queued:
+		return !h.inNomad[job.Shape]
+	case job.Stage == Scheduling:
+		host := job.Suits[i]
+		h.free[host] = job.Need.Taken(h.free[host])
+		h.open[host] = job.Need.Taken(h.open[host])
+	default: // Nomad takes that room by itself, or knows a reason against it. A whole sweep must not follow this run into Nomad.
+		h.inNomad[job.Shape] = true
+	}
+	return false
+}
+
+// barred returns the hosts on which a job fits only in the kept room.
+func (h *hosts) barred(job *Job) (names []string) {
+	for _, k := range h.keepers {
+		if h.fits(job, h.free[k.host]) && !h.fits(job, h.open[k.host]) {
+			names = append(names, h.free[k.host].Host)
+		}
+	}
+	return names
+}
+
+// notePassing marks the queued runs that a later one of their kind could pass.
+func (h *hosts) notePassing(later *Job) {
+	for _, k := range h.keepers {
+		kept := h.kept[k.JobID]
+		if kept.WasPassed || k.Stage != Queued || (k.Demand.GPUs > 0) != (later.Demand.GPUs > 0) {
+			continue
+		}
+		kept.WasPassed = slices.ContainsFunc(later.Suits, func(host int) bool { return h.fits(later, h.free[host]) && slices.Contains(k.Suits, host) })
+		h.kept[k.JobID] = kept
+	}
+}
+
+// keepRoom keeps a host for a job that has found no room. Kept room is idle, so queued runs keep only one of the hosts
+// that suit them, and each customer's jobs in Nomad one more.
+func (h *hosts) keepRoom(job *Job) {
+	isRival := func(k keeper) bool { return k.Stage == Queued && slices.Contains(job.Suits, k.host) }
+	if job.Stage == Queued && slices.ContainsFunc(h.keepers, isRival) || job.Stage != Queued && h.keeps[job.Namespace] {
+		return
+	}
+	host, kept := h.choose(job)
+	if host < 0 {
+		return
+	}
+	h.keeps[job.Namespace] = h.keeps[job.Namespace] || job.Stage != Queued
+	h.keepers = append(h.keepers, keeper{job, host})
+	h.kept[job.JobID] = kept
+	h.open[host] = job.Need.Taken(h.open[host])
+}
+
+// choose returns the host that was kept before, or else the one that will probably have room first; -1: there is none.
+func (h *hosts) choose(job *Job) (host int, _ Kept) {
+	type candidate struct {
+		host, freeCards int
+		oldestRun       time.Time
+	}
+	kept := h.in.Kept[job.JobID]
+	isOverdue := kept.Host != "" && h.in.Now.After(kept.Until)
+	var candidates []candidate
+	for _, host := range job.Suits {
+		node := h.free[host]
+		isKept := slices.ContainsFunc(h.keepers, func(k keeper) bool { return k.host == host })
+		if isKept || node.Jobs[job.JobID] > 0 { // a service's tasks usually need different hosts
+			continue
+		}
+		outlook := h.in.Outlook(node)
+		if !h.fits(job, outlook.Lasting) {
+			continue
+		}
+		if node.Host == kept.Host && !isOverdue {
+			return host, kept
+		}
+		_, _, cards := node.Free()
+		if job.Demand.GPUs == 0 || isOverdue {
+			cards = nil
+		}
+		candidates = append(candidates, candidate{host, len(cards), outlook.OldestRun})
+	}
+	if len(candidates) == 0 {
+		return -1, Kept{}
+	}
+	// Nobody knows when a run ends, but the longer it has run, the longer it usually goes on.
+	best := slices.MaxFunc(candidates, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.freeCards, b.freeCards), a.oldestRun.Compare(b.oldestRun))
+	})
+	kept.Patience = max(kept.Patience, firstPatience)
+	if isOverdue {
+		kept.Patience *= 2
+	}
+	kept.Host, kept.Until = h.free[best.host].Host, h.in.Now.Add(kept.Patience)
+	return best.host, kept
+}
