@@ -81,6 +81,9 @@ its_stories TestFrontDoor TestUpgradeToTheFrontDoor TestCurrentNomadCLI TestCurr
 suite market 70 settlement/internal/{hostfront,market,nomadstate}
 its_stories TestMarket TestPlacementByCost TestBenchRegion
 
+suite turns 90 settlement/internal/{queue,tenants,turns}
+its_stories TestR8_TeamsShareALab
+
 suite broken-host 200 internal/{runjudge,startcode} settlement/internal/{market,nomadstate,reliability} cli/batch/retry.go driver/hostd/{begin,start}.go
 its_stories TestSweepsOutliveABrokenHost
 
