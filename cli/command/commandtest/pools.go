@@ -52,6 +52,7 @@ func (s *Server) GetCapacity(ctx context.Context, req *joulev1.GetCapacityReques
 		return &joulev1.GetCapacityResponse{Hosts: []*joulev1.CapacityOfHosts{
 			{Class: "crowd", Supplier: "home-lab", Hosts: 2, Closed: 1, Total: of(16_000, 65_536, 0), Used: of(1500, 2048, 0), Standby: of(500, 1024, 0), Free: of(6000, 30_000, 0)},
 			{Class: "datacenter", Supplier: "west-dc", Hosts: 1, Total: of(64_000, 262_144, 8), Used: of(32_000, 131_072, 8), Standby: of(0, 0, 0), Free: of(32_000, 131_072, 0)}},
-			Unplaced: []*joulev1.UnplacedWork{{Namespace: "acme", Job: "train", Group: "run", Count: 2, Why: "1 host whose GPUs are in use; 2 hosts without such a GPU"}}}
+			Customers: []*joulev1.CustomerUse{{Customer: "acme", Tasks: 3, CpuMhz: 7500, MemoryMib: 3072, Gpus: 8, WaitingRuns: 12, LongestWaitMs: 5_400_000}, {Customer: "rival", Tasks: 1}},
+			Unplaced:  []*joulev1.UnplacedWork{{Namespace: "acme", Job: "train", Group: "run", Count: 2, Why: "1 host whose GPUs are in use; 2 hosts without such a GPU"}}}
 	})
 }

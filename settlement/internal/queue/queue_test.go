@@ -16,6 +16,8 @@ import (
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/nomadtest"
+	"github.com/joulecloud/joule/settlement/internal/tenants"
+	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -132,6 +134,56 @@ func TestR8_AQuotaIsKeptForARunBetweenTwoAttempts(t *testing.T) {
 	r.register(retry, "bob")
 	if got := r.record("acme/first"); got.Place != 2 || got.Submitter != "bob" {
 		t.Errorf("a retry has the place %d and the submitter %q", got.Place, got.Submitter)
+	}
+}
+
+// This tests package tenants, which needs the mirror of a real Nomad too.
+func TestR8_OnlyAQuotaThatMakesRunsWaitAdmitsThem(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 2)
+	waits := admission.Quota{Tasks: 3, MemoryMiB: 1000, Waits: true}
+	r.quotas["acme"] = waits
+	for i := range 5 {
+		r.submit(fmt.Sprint("acme/run-", i), wholeHost)
+	}
+	r.releaseAll()
+	r.awaitPlaced("acme/run-0", "acme/run-1")
+	customer := ledger.Customer{Name: "acme", Namespace: "acme"}
+	with := func(quota admission.Quota) *tenants.Tenants {
+		checker := tenants.New(tenants.Config{Quota: quota}, "s1", r.nomad, &r.ledger, r.Log)
+		checker.State = r.State
+		return checker
+	}
+	refuses := waits
+	refuses.Waits = false
+	large := newRun("acme/large", 100)
+	large.TaskGroups[0].Tasks[0].Resources.MemoryMB = new(1001)
+	workers := newRun("acme/workers", 100)
+	workers.Type, workers.Meta, workers.TaskGroups[0].ReschedulePolicy = new(api.JobTypeService), nil, nil
+	workers.TaskGroups[0].Scaling = &api.ScalingPolicy{Max: new(int64(16))}
+	two := newRun("acme/two", 100)
+	two.TaskGroups[0].Count = new(2)
+	for name, c := range map[string]struct {
+		err  error
+		want string
+	}{
+		"another run":                         {with(waits).CheckNewRun(t.Context(), customer, newRun("acme/more", 100)), "<nil>"},
+		"another run, with an ordinary quota": {with(refuses).CheckNewRun(t.Context(), customer, newRun("acme/more", 100)), "would have 6 tasks"},
+		"a run that exceeds it by itself":     {with(waits).CheckNewRun(t.Context(), customer, large), "would reserve 1001 MiB"},
+		"a map that could outgrow it":         {with(waits).CheckQuota(t.Context(), customer, workers, false), "<nil>"},
+		"a job that can't wait":               {with(waits).CheckQuota(t.Context(), customer, two, false), "would have 4 tasks"},
+	} {
+		if !strings.Contains(fmt.Sprint(c.err), c.want) {
+			t.Errorf("%s: got %v, want %s", name, c.err, c.want)
+		}
+	}
+
+	r.register(workers, "ada")
+	for tasks, want := range map[int64]int{2: 1, 6: 4, 100: 10} {
+		waits.Tasks = tasks
+		if got := testkit.Must(with(waits).MostOf(t.Context(), nomad.JobID{Namespace: "acme", ID: "workers"}, 10)); got != want {
+			t.Errorf("beside two runs and a quota of %d, a map gets %d workers, want %d", tasks, got, want)
+		}
 	}
 }
 

@@ -84,8 +84,8 @@ func TestR8_ALargeRunKeepsOneHostAndTheOthersAreUsed(t *testing.T) {
 	for _, owner := range []string{"another team", "the same team", "a team that uses more"} {
 		l := newLab(3)
 		if owner == "a team that uses more" {
-			for i := range 4 {
-				l.submit(owner, fmt.Sprint("notebook", i), 1, forever)
+			for i := range 5 { // more than the other team once the kept host is free
+				l.submit(owner, fmt.Sprint("app", i), 1, forever).isService = true
 			}
 			l.takeTurns()
 		}

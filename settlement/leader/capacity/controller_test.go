@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/virtualtime"
+	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
@@ -310,6 +311,18 @@ func TestGrowthLacksMoney(t *testing.T) {
 	}
 	w.do(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 1e15, Ref: "q"})
 	w.pass(5).want("a0 a1 a2 a3 a4 a5", 7)
+}
+
+func TestR8_APoolGrowsOnlyWithinItsQuota(t *testing.T) {
+	w := newWorld(t, nomad.Scaling{Max: 8, Target: 10, Idle: 10 * time.Second, Standby: 1}, 2)
+	w.asks = 40
+	for _, c := range []struct{ quota, want int }{{3, 3}, {1, 3}, {100, 7}} {
+		w.c.d.MostOf = func(_ context.Context, _ nomad.JobID, want int) (int, error) { return min(want, c.quota), nil }
+		w.pass(5)
+		if got := testkit.Must(w.Group(t.Context(), "", "", "")).Count; got != c.want {
+			t.Errorf("with a quota of %d, it has %d tasks, want %d", c.quota, got, c.want)
+		}
+	}
 }
 
 // A job whose policy is taken away has the size again that it says.
