@@ -86,19 +86,19 @@ func TestP4_AnUnknownOutcomeStaysUnknown(t *testing.T) {
 func TestP4_TheLedgersRefusalSettlesNoEarlierAttempt(t *testing.T) {
 	lost := errors.New("the connection broke")
 	for name, c := range map[string]struct {
-		leader  scriptedLeader
+		leader  *scriptedLeader
 		unknown bool
 	}{
-		"refused at once":                  {scriptedLeader{answers: []error{nil}, code: ledger.CodeInsufficient}, false},
-		"nobody leads, then refused":       {scriptedLeader{answers: []error{&NotLeaderError{}, nil}, code: ledger.CodeInsufficient}, false},
-		"lost, then done":                  {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeOK}, false},
-		"lost, then it waits for approval": {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeWaiting}, false},
-		"lost, then too little money":      {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeInsufficient}, true},
-		"lost, then not found":             {scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeNotFound}, true},
+		"refused at once":                  {&scriptedLeader{answers: []error{nil}, code: ledger.CodeInsufficient}, false},
+		"nobody leads, then refused":       {&scriptedLeader{answers: []error{&NotLeaderError{}, nil}, code: ledger.CodeInsufficient}, false},
+		"lost, then done":                  {&scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeOK}, false},
+		"lost, then it waits for approval": {&scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeWaiting}, false},
+		"lost, then too little money":      {&scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeInsufficient}, true},
+		"lost, then not found":             {&scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeNotFound}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
-				result, err := openFollower(t, &c.leader).Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
+				result, err := openFollower(t, c.leader).Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
 				if errors.Is(err, ErrUnknownOutcome) != c.unknown || !c.unknown && (err != nil || result.Code != c.leader.code) {
 					t.Errorf("got %+v, %v; want an unknown outcome: %t", result, err, c.unknown)
 				}

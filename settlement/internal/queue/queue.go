@@ -95,8 +95,12 @@ func (q *Queue) stamp(ctx context.Context, job *api.Job, submitter string) error
 	if err != nil {
 		return err
 	}
-	submitted := time.Now()
-	if run := nomadstate.WaitingOf(job); run != nil && old.Waiting != nil && old.Waiting.Try == run.Try {
+	run, submitted := nomadstate.WaitingOf(job), time.Now()
+	if run == nil || run.Try == "" { // it takes no turns, and a new time would make Nomad run it again
+		job.SetMeta(runjudge.SubmitterMeta, submitter)
+		return nil
+	}
+	if old.Waiting != nil && old.Waiting.Try == run.Try {
 		submitter, submitted = old.Waiting.Submitter, old.Waiting.Submitted
 	}
 	job.SetMeta(runjudge.SubmitterMeta, submitter)

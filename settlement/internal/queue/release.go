@@ -138,7 +138,8 @@ func (r *releaser) addResuming(ctx context.Context, v *view) error {
 		return err
 	}
 	ended := map[string]bool{}
-	for id, spec := range v.dead {
+	for _, job := range v.dead {
+		id := job.JobID
 		if v.teams[id.Namespace].Quota == nil {
 			continue
 		}
@@ -150,9 +151,12 @@ func (r *releaser) addResuming(ctx context.Context, v *view) error {
 		if time.Since(last.ModifyTime) > resumesWithin {
 			continue
 		}
-		hasEnded := r.ended[last.ID]
+		spec, err := r.State.Spec(ctx, job)
+		if err != nil {
+			return err
+		}
+		hasEnded := r.ended[last.ID] || !spec.IsRun
 		if !hasEnded {
-			var err error
 			hasEnded, err = r.Records.HasEnded(ctx, id)
 			if err != nil {
 				return err

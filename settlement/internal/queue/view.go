@@ -22,7 +22,7 @@ const shapesMax = 100
 type view struct {
 	waiting map[nomad.JobID]*waiter
 	used    map[nomad.JobID]admission.Room
-	dead    map[nomad.JobID]*nomadstate.Spec // runs, which may be between two attempts
+	dead    []*nomadstate.Job // batch jobs, some of which may be runs between two attempts
 	hosts   []*nomad.Node
 
 	// order sets these.
@@ -37,20 +37,24 @@ type waiter struct {
 
 // gather reads the jobs before the allocations, so that a job which is placed meanwhile counts twice rather than not at all.
 func (q *Queue) gather(ctx context.Context) (*view, error) {
-	v := &view{waiting: map[nomad.JobID]*waiter{}, used: map[nomad.JobID]admission.Room{}, dead: map[nomad.JobID]*nomadstate.Spec{}}
+	v := &view{waiting: map[nomad.JobID]*waiter{}, used: map[nomad.JobID]admission.Room{}}
 	wanted := map[nomad.JobID]admission.Room{}
 	for _, job := range q.State.Jobs(api.AllNamespacesNamespace) {
+		isBatch, isUnplaced := job.Type == api.JobTypeBatch, q.State.HasEvaluation(job.JobID, api.EvalStatusPending, api.EvalStatusBlocked)
+		if isBatch && !job.IsLive() {
+			v.dead = append(v.dead, job)
+		}
+		if !isUnplaced && (!isBatch || !job.IsLive()) { // its definition could cost a call to Nomad
+			continue
+		}
 		spec, err := q.State.Spec(ctx, job)
 		if err != nil {
 			return nil, err
 		}
-		isRun := spec.Waiting != nil && spec.Waiting.Try != ""
 		switch {
 		case spec.IsHeld():
 			v.waiting[job.JobID] = &waiter{spec, turns.Queued}
-		case isRun && !job.IsLive():
-			v.dead[job.JobID] = spec
-		case isRun || q.State.HasEvaluation(job.JobID, api.EvalStatusPending, api.EvalStatusBlocked):
+		case spec.IsRun || isUnplaced:
 			wanted[job.JobID] = spec.Demand
 			if stage, waits := q.stageInNomad(job.JobID, spec); waits {
 				v.waiting[job.JobID] = &waiter{spec, stage}
