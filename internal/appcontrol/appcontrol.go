@@ -1,5 +1,5 @@
-// Package appcontrol is what the dashboard can do with the apps of `joule deploy`. The program that runs a server
-// supplies the implementation, so that buttons and commands write the same jobs.
+// Package appcontrol is what the dashboard can do with the apps of `joule deploy`, and with runs. The program that runs
+// a server supplies the implementation, so that buttons and commands write the same jobs.
 package appcontrol
 
 import (
@@ -11,16 +11,20 @@ import (
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
 
-// Apps reads and changes apps. A change returns once Nomad has it. Errors have a Connect code.
+// Apps reads and changes apps and runs. A change returns once Nomad has it. Errors have a Connect code.
 type Apps interface {
 	// Get returns nil if the job is no app.
 	Get(ctx context.Context, t Target) (*App, error)
 	Rollback(ctx context.Context, t Target, release int) error
 	Scale(ctx context.Context, t Target, least, most int) error
 	Stop(ctx context.Context, t Target) error
+
+	// StopRun and RetryRun do what `joule stop` and `joule retry` do for one run, which was listed with its job.
+	StopRun(ctx context.Context, t Target, run *joulev1.Run) error
+	RetryRun(ctx context.Context, t Target, run *joulev1.Run) error
 }
 
-// Target is an app, and the clients that act for the visitor.
+// Target is an app or run, and the clients that act for the visitor.
 type Target struct {
 	Name       string
 	Customer   *joulev1.CustomerSummary

@@ -1,4 +1,4 @@
-// Package webapps carries out the dashboard's actions on apps, with the code of `joule deploy`.
+// Package webapps carries out the dashboard's actions on apps and runs, with the code of the commands.
 package webapps
 
 import (
@@ -102,9 +102,9 @@ func deployment(ctx context.Context, t appcontrol.Target) (*app.Deployment, erro
 	if app.CheckName(t.Name) != nil {
 		return nil, failure(connect.CodeNotFound, "there is no app %.50q", t.Name)
 	}
-	nomad, err := app.ConnectTo(&api.Config{Address: "http://localhost", HttpClient: t.Nomad}, t.Customer.GetNamespace(), callTimeout)
+	nomad, err := connectTo(t)
 	if err != nil {
-		return nil, withCode(err)
+		return nil, err
 	}
 	old, err := nomad.Get(ctx, t.Name)
 	if err != nil {
@@ -115,6 +115,11 @@ func deployment(ctx context.Context, t appcontrol.Target) (*app.Deployment, erro
 	}
 	return &app.Deployment{Name: t.Name, Customer: t.Customer, Old: old, Nomad: nomad, Settlement: t.Settlement, Timeout: callTimeout, Detach: true,
 		Explain: func(err error) error { return err }, Progress: io.Discard, Hint: func(string, ...any) {}}, nil
+}
+
+func connectTo(t appcontrol.Target) (*app.Client, error) {
+	nomad, err := app.ConnectTo(&api.Config{Address: "http://localhost", HttpClient: t.Nomad}, t.Customer.GetNamespace(), callTimeout)
+	return nomad, withCode(err)
 }
 
 func failure(code connect.Code, format string, args ...any) error {
