@@ -100,6 +100,7 @@ type tour struct {
 func TestDashboardTour(t *testing.T) {
 	needChromium(t)
 	needAxe(t)
+	t.Run("runs", tourOfRuns)
 	f := clusterWithHistory(t)
 	r := &tour{f: f, tab: newTab(startChromium(t, filepath.Join(f.dir, "s1.pem")), t, f.cluster.SettlementURL())}
 	r.asCustomer()

@@ -54,7 +54,6 @@ func jobsPage(v *visit) page {
 	others := slices.DeleteFunc(money.Month.Rows, func(row *joulev1.ReportRow) bool { return row.Others || listed[row.Job] })
 	return page{template: "jobs", Title: "Jobs", Section: "Jobs", Live: true, data: data{
 		"Summary": v.customerSummary(),
-		"Runs":    v.newestRuns(),
 		"Jobs":    jobs, "Money": money, "Budgets": budgets, "Others": firstRows(others, rowsPerPage), "MoreOthers": len(others) > rowsPerPage,
 	}}
 }

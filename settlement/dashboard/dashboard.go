@@ -22,7 +22,7 @@ import (
 type Config struct {
 	Closing <-chan struct{} // closing it ends all streams, so that the server can shut down
 	SignUp  SignUp          // nil: visitors can't create accounts
-	Apps    appcontrol.Apps // nil: an app's page is that of any job
+	Apps    appcontrol.Apps // nil: an app's page is that of any job, and runs have no buttons
 }
 
 type dashboard struct {
@@ -31,6 +31,7 @@ type dashboard struct {
 	operator joulev1connect.OperatorServiceClient
 	receipts joulev1connect.ReceiptServiceClient
 	runsAPI  joulev1connect.RunServiceClient
+	volumes  joulev1connect.VolumeServiceClient
 	nomad    *http.Client
 	streams  streams
 	log      *slog.Logger
@@ -60,6 +61,8 @@ var routes = map[string]route{
 	"/customers/{customer}/jobs":          {show: jobsPage},
 	"/customers/{customer}/job":           {jobPage, changeApp}, // its name may be "..", so that is in the query
 	"/customers/{customer}/runs":          {show: runsPage},
+	"/customers/{customer}/run":           {runPage, changeRun},
+	"/customers/{customer}/volumes":       {show: volumesPage},
 	"/customers/{customer}/report":        {show: reportPage},
 	"/customers/{customer}/market":        {show: marketPage},
 	"/customers/{customer}/bills":         {show: billsPage},
@@ -90,6 +93,7 @@ func Handler(api http.Handler, cfg Config, log *slog.Logger) http.Handler {
 	d.api, d.operator = newClients(api)
 	d.receipts = newReceiptClient(api)
 	d.runsAPI = joulev1connect.NewRunServiceClient(inProcess{api}, "http://localhost", connect.WithAcceptCompression("gzip", nil, nil))
+	d.volumes = joulev1connect.NewVolumeServiceClient(inProcess{api}, "http://localhost", connect.WithAcceptCompression("gzip", nil, nil))
 	d.nomad = &http.Client{Transport: toNomad{inProcess{api}}}
 	mux := http.NewServeMux()
 	mux.Handle("/", api)

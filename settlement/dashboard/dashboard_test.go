@@ -78,7 +78,8 @@ func TestVisitorsHaveTheirOwnRights(t *testing.T) {
 	customer, supplier, auditor := s.signIn("customer", "orbit"), s.signIn("supplier", "west-dc"), s.signIn("auditor", "")
 	for _, path := range []string{"/customers/acme", "/customers/acme/jobs", "/customers/acme/job?name=chat", "/customers/acme/bills/2026-12", "/suppliers/home-lab",
 		"/suppliers/home-lab/hosts", "/suppliers/home-lab/payouts", "/suppliers/home-lab/stake", "/suppliers/west-dc/hosts/desk-1", "/leases/2", "/fines/1", "/withdrawals/1",
-		"/orders", "/orders/1", "/servers", "/search?q=acme", "/sessions?person=auditor"} {
+		"/orders", "/orders/1", "/servers", "/search?q=acme", "/sessions?person=auditor",
+		"/customers/acme/runs", "/customers/acme/run?name=train", "/customers/acme/volumes"} {
 		for _, b := range []browser{customer, supplier} {
 			if got := b.get(path).StatusCode; got != http.StatusForbidden && got != http.StatusNotFound {
 				t.Errorf("%s of somebody else: %d", path, got)
@@ -100,6 +101,19 @@ func TestVisitorsHaveTheirOwnRights(t *testing.T) {
 			t.Errorf("%s of another customer's app: %d", do, got)
 		}
 	}
+}
+
+func TestOnlyItsCustomerChangesARun(t *testing.T) {
+	s := newSite(t, withHistory)
+	customer, operator := s.signIn("customer", "orbit"), s.signIn("operator", "")
+	for _, do := range []string{"stop", "retry"} {
+		customer.post("/customers/acme/run?name=train", "do", do).has(http.StatusForbidden, "not yours")
+		foreign := customer.request(http.MethodPost, "/customers/orbit/run?name=train", "do", do)
+		foreign.Header.Set("Sec-Fetch-Site", "same-site")
+		customer.send(foreign).has(http.StatusForbidden, "cross-origin")
+	}
+	operator.get("/customers/acme/runs").has(http.StatusOK, "Nomad")
+	operator.get("/customers/acme/volumes").has(http.StatusOK, "no bucket for volumes")
 }
 
 func TestFormsAndFiles(t *testing.T) {

@@ -18,6 +18,15 @@ func (v *visit) fail(code connect.Code, format string, args ...any) {
 	}
 }
 
+// takeOutage lets a page say in place of its list that Nomad or the bucket is away, or that the region has none.
+// It returns the reason, and leaves any other failure to the error page.
+func (v *visit) takeOutage() (problem string) {
+	if code := connect.CodeOf(v.err); code == connect.CodeUnavailable || code == connect.CodeFailedPrecondition {
+		problem, v.err = messageOf(v.err), nil
+	}
+	return problem
+}
+
 func statusOf(err error) int { return refusal.Row{Connect: connect.CodeOf(err)}.HTTP() }
 
 // messageOf returns the API's own words for an error.

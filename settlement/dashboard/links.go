@@ -16,6 +16,10 @@ func jobURL(customer, job string) string {
 	return customerURL(customer) + "/job?name=" + url.QueryEscape(job)
 }
 
+func runURL(customer string, run *joulev1.Run) string {
+	return customerURL(customer) + "/run?name=" + url.QueryEscape(run.Name) + "&id=" + url.QueryEscape(run.Id)
+}
+
 func hostURL(supplier, host string) string {
 	return supplierURL(supplier) + "/hosts/" + url.PathEscape(host)
 }
@@ -49,9 +53,13 @@ var (
 		"withdrawal": "money", "payment": "money", "money": "money", "capacity": "capacity", "servers": "servers"}
 )
 
-func customerNav(name string) []link {
+func (v *visit) customerNav(name string) []link {
 	base := customerURL(name)
-	return []link{{"Overview", base}, {"Jobs", base + "/jobs"}, {"Spend", base + "/report"}, {"Bills", base + "/bills"}, {"Market", base + "/market"}}
+	links := []link{{"Overview", base}, {"Jobs", base + "/jobs"}}
+	if !v.Is("auditor") { // who may not read commands and files
+		links = append(links, link{"Runs", base + "/runs"}, link{"Volumes", base + "/volumes"})
+	}
+	return append(links, link{"Spend", base + "/report"}, link{"Bills", base + "/bills"}, link{"Market", base + "/market"})
 }
 
 func supplierNav(name string) []link {
@@ -63,7 +71,7 @@ func supplierNav(name string) []link {
 func (v *visit) Nav() []link {
 	switch v.Person.Role {
 	case "customer":
-		return customerNav(v.Person.Subject)
+		return v.customerNav(v.Person.Subject)
 	case "supplier":
 		return supplierNav(v.Person.Subject)
 	case "cashier":
@@ -78,7 +86,7 @@ func (v *visit) PartyNav() []link {
 	switch {
 	case !v.Is("operator", "auditor"):
 	case v.Customer != "":
-		return customerNav(v.Customer)
+		return v.customerNav(v.Customer)
 	case v.Supplier != "":
 		return supplierNav(v.Supplier)
 	}

@@ -16,22 +16,28 @@ const (
 
 // jobLog returns the last lines that the server keeps of all of a job's tasks. It returns none if
 // they aren't for the visitor, or none is of the tasks shown: then the job has stopped keeping them.
-func (v *visit) jobLog(job string, shown []*joulev1.JobTask) (lines []*joulev1.LogLine) {
-	req := &joulev1.ReadLogRequest{Customer: v.Customer, Job: job, Tail: logLines}
+func (v *visit) jobLog(job string, shown []*joulev1.JobTask) []*joulev1.LogLine {
+	lines := v.readLog(&joulev1.ReadLogRequest{Customer: v.Customer, Job: job, Tail: logLines})
+	for _, line := range lines {
+		if slices.ContainsFunc(shown, func(t *joulev1.JobTask) bool { return t.LeaseId == line.LeaseId }) {
+			return lines
+		}
+	}
+	return nil
+}
+
+// readLog returns the last stored lines, made fit for a page.
+func (v *visit) readLog(req *joulev1.ReadLogRequest) (lines []*joulev1.LogLine) {
 	for more := true; more && len(lines) < logLines; {
 		r, _ := attempt(v, v.api.ReadLog, req)
 		lines, req.Cursor, more = append(lines, r.GetLines()...), r.GetCursor(), r.GetMore()
 	}
-	lines, current := lines[max(len(lines)-logLines, 0):], false
+	lines = lines[max(len(lines)-logLines, 0):]
 	for _, line := range lines {
 		line.Text = textfile.TerminalLine(line.Text)
 		if len(line.Text) > logLineBytes {
 			line.Text = strings.ToValidUTF8(line.Text[:logLineBytes], "") + "…"
 		}
-		current = current || slices.ContainsFunc(shown, func(t *joulev1.JobTask) bool { return t.LeaseId == line.LeaseId })
-	}
-	if !current {
-		return nil
 	}
 	return lines
 }

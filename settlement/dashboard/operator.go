@@ -55,7 +55,12 @@ func capacityPage(v *visit) page {
 	for _, work := range capacity.Unplaced {
 		waiting += int(work.Count)
 	}
-	return page{template: "capacity", Title: "Capacity", Section: "Capacity", Live: true, data: data{"Capacity": capacity, "Waiting": waiting}}
+	runs := 0
+	for _, use := range capacity.Customers {
+		runs += int(use.WaitingRuns)
+	}
+	tasks := max(waiting-runs, 0) // Nomad counts the runs that wait for their turn too
+	return page{template: "capacity", Title: "Capacity", Section: "Capacity", Live: true, data: data{"Capacity": capacity, "Tasks": tasks, "Runs": runs}}
 }
 
 func serversPage(v *visit) page {

@@ -94,7 +94,7 @@ func TestARunsPageShowsItsFiles(t *testing.T) {
 	run := &joulev1.Run{Files: &joulev1.RunFiles{WritesLost: true}, Attempts: []*joulev1.RunAttempt{{Files: &joulev1.RunFiles{Detail: "<b>"}}, {}}}
 	var page strings.Builder
 	v := &visit{r: httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/runs", nil)}
-	err := templates()["runs"].ExecuteTemplate(&page, "main", data{"Name": "train", "Visit": v, "Runs": &joulev1.ListRunsResponse{Runs: []*joulev1.Run{run}}})
+	err := templates()["run"].ExecuteTemplate(&page, "main", data{"Visit": v, "Run": run, "Results": results{}, "IsNewest": true, "MayStop": false, "MayRetry": false, "Lines": nil, "Log": nil})
 	if got := page.String(); err != nil || !strings.Contains(got, "writes are lost") || !strings.Contains(got, "says: &lt;b&gt;") {
 		t.Errorf("got %s, %v", got, err)
 	}
