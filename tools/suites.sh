@@ -74,7 +74,7 @@ its_stories TestCrashTable
 suite networks 70 driver/{container,internal/cni,netwatch,relay,tasknet} settlement/{gateway,tunnel}
 its_stories TestHostNetwork TestNoNetwork TestBridgeNetwork TestBridgeFence TestGroupsMeet TestPrivateNames TestCLIAndHostdUseTheProxy TestDemoGateway
 
-suite front 230 settlement/{dashboard,nomad,server} settlement/internal/{admission,front,signup,tenants}
+suite front 285 settlement/{dashboard,nomad,server} settlement/internal/{admission,front,signup,tenants}
 its_stories TestFrontDoor TestUpgradeToTheFrontDoor TestCurrentNomadCLI TestCurrentNomadBehindTheFront TestThreeServersWithTokens TestSignUp \
 	TestAJobsSafeguardsHold TestDashboardTour TestCustomersDay
 

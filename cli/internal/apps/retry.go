@@ -1,11 +1,9 @@
 package apps
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -13,12 +11,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"github.com/joulecloud/joule/cli/app"
-	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/cli/internal/frame"
+	"github.com/joulecloud/joule/cli/internal/retry"
 	"github.com/joulecloud/joule/cli/output"
 	"github.com/joulecloud/joule/internal/bucket"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
-	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 func retryCommand(b *frame.Builder) *cli.Command {
@@ -28,8 +25,8 @@ func retryCommand(b *frame.Builder) *cli.Command {
 			frame.TextFlag("budget", "a new budget in `USD`, which includes the earlier attempts"), frame.CustomerFlag()}})
 }
 
-// retry is one use of `joule retry`.
-type retry struct {
+// retrier is one use of `joule retry`.
+type retrier struct {
 	in        *frame.Invocation
 	customer  string
 	memoryMiB int    // 0: as before
@@ -42,7 +39,7 @@ type retried struct {
 }
 
 func retryRuns(in *frame.Invocation) error {
-	r := &retry{in: in}
+	r := &retrier{in: in}
 	if err := r.readFlags(); err != nil {
 		return err
 	}
@@ -86,7 +83,7 @@ func (r retried) write(w io.Writer) error {
 	return nil
 }
 
-func (r *retry) readFlags() (err error) {
+func (r *retrier) readFlags() (err error) {
 	if r.in.CLI.IsSet("memory") {
 		sizes, err := readResources(r.in, runResources.usual, runResources)
 		if err != nil {
@@ -100,18 +97,14 @@ func (r *retry) readFlags() (err error) {
 	return err
 }
 
-func (r *retry) submit(client *app.Client, run *joulev1.Run) error {
-	job := &api.Job{}
-	if json.Unmarshal([]byte(run.NomadJob), job) != nil || len(job.TaskGroups) == 0 || len(job.TaskGroups[0].Tasks) == 0 {
-		return frame.Failf(frame.ExitConflict, "repeat its `joule run`", "its job was too large for its record")
-	}
-	if nomad.NeedsOfRun(job).NeedsClient {
-		return frame.Failf(frame.ExitConflict, "repeat its `joule run`", "it had local files or standard input")
+func (r *retrier) submit(client *app.Client, run *joulev1.Run) error {
+	job, err := retry.Job(run)
+	if err != nil {
+		return err
 	}
 	if err := r.renewKey(job); err != nil {
 		return err
 	}
-	batch.Repeat(job, run.Retries+1)
 	task := job.TaskGroups[0].Tasks[0]
 	if r.memoryMiB != 0 {
 		task.Resources.MemoryMB = &r.memoryMiB
@@ -119,24 +112,11 @@ func (r *retry) submit(client *app.Client, run *joulev1.Run) error {
 	if r.budget != "" {
 		task.Config["budget"] = r.budget
 	}
-
-	request := api.JobRegisterRequest{Job: job, EnforceIndex: true}
-	var current api.Job
-	found, err := client.Read(r.in.CLI.Context, "/v1/job/"+url.PathEscape(run.Name), &current)
-	if err != nil {
-		return err
-	}
-	if found && (*current.Status != "dead" && !*current.Stop || current.Meta[nomad.RunMeta] == "") {
-		return frame.Failf(frame.ExitConflict, "", "another job has that name now")
-	}
-	if found {
-		request.JobModifyIndex = *current.JobModifyIndex
-	}
-	return client.Write(r.in.CLI.Context, "/v1/jobs", request, &api.JobRegisterResponse{})
+	return retry.Submit(r.in.CLI.Context, client, job)
 }
 
 // renewKey gives a job that had a temporary key the current one. Without that, the former one must still be stored.
-func (r *retry) renewKey(job *api.Job) error {
+func (r *retrier) renewKey(job *api.Job) error {
 	former := job.Meta[bucket.SecretMeta]
 	if !strings.HasPrefix(former, bucket.TemporarySecretPrefix) {
 		return nil
