@@ -91,10 +91,10 @@ suite apps 190 cli/{app,internal/apps} internal/appcontrol settlement/{gateway,l
 its_stories TestCronJobsSecretsAndSleepingApps TestAppWithVolumes TestPageSurvivesItsHost TestPoolFollowsItsUsers TestServicesInDailyLife \
 	TestDaemonsEndDuringADeployment TestPoolThroughPlannedWork TestRedisOutlivesItsHost
 
-suite runs 140 cli/batch driver/batchinit internal/{bucket,runjudge,volume} settlement/internal/{runs,volumes}
+suite runs 200 cli/batch driver/{batchinit,internal/idlestop} driver/hostd/stopidle.go internal/{bucket,runjudge,volume} settlement/internal/{runs,volumes}
 its_stories TestArrayRunsOnASmallBudget TestAnAttachedRunsFilesComeThroughTheRegion TestRunACommand TestR4_ARunWaitsForItsVolume \
 	TestRunSaysWhatStoppedIt TestRunCarriesEveryByte TestRunInABridgeNetwork TestRunOnADrainedHost TestRunByItsName TestBenchSSH \
-	TestVolumesOutliveRuns TestVolumesSurviveMoves TestBenchVolumes TestBenchBucket
+	TestAnIdleRunIsSavedAndStopped TestVolumesOutliveRuns TestVolumesSurviveMoves TestBenchVolumes TestBenchBucket
 
 suite maps 110 cli/internal/mapper
 its_stories TestMapEnds TestBenchMap TestCheckedMap

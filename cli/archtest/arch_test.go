@@ -90,6 +90,7 @@ var table = map[string]rule{
 	"settlement/internal/nomadstate":  {ours: []string{"internal/runjudge", "settlement/internal/admission", "settlement/nomad"}, theirs: []string{"github.com/hashicorp/nomad/api"}},
 	"settlement/internal/backupkey":   {},
 	"internal/challenge":              {},
+	"driver/internal/idlestop":        {theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/internal/gpuwatch":        {ours: []string{"driver/gpu", "driver/statefile"}},
 	"driver/internal/prover":          {ours: []string{apis[0], "driver/gpu", "driver/machine", "internal/challenge"}, theirs: []string{"golang.org/x/sys/unix"}},
 	"driver/internal/throttle":        {},
@@ -245,7 +246,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/gpuwatch", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/idlestop", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/gpuwatch", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "golang.org/x/time/rate"}},
 	"driver/internal/rangecache": {},
@@ -269,7 +270,7 @@ var table = map[string]rule{
 			"settlement/client", "settlement/textfile", "settlement/wire"}, apis...),
 		theirs: []string{"connectrpc.com/connect", "golang.org/x/sys/unix"}},
 	"driver/plugin": {
-		ours: []string{"internal/taskconfig", "keepalive", "driver/batchinit", "driver/internal/tasklogs", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
+		ours: []string{"internal/taskconfig", "keepalive", "driver/batchinit", "driver/internal/idlestop", "driver/internal/tasklogs", "driver/cgroup", "driver/hostapi", "driver/gpu", "driver/machine", "driver/nofollow", "driver/nomadplugin", "driver/nomadplugin/devicepb", "driver/nomadplugin/nomadpb", "driver/oci", "driver/release",
 			"settlement/money", "settlement/textfile"},
 		theirs: []string{"github.com/containerd/console", "github.com/hashicorp/go-hclog", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "google.golang.org/protobuf"}},
 	"driver/nomadplugin": {

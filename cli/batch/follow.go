@@ -166,7 +166,7 @@ func (f *follower) isPlaced() bool {
 
 // judge shows Nomad's state to the judge. It reads and returns the job only if the last poll found the run without a host.
 func (f *follower) judge(ctx context.Context) (job *api.Job, err error) {
-	facts := runjudge.Facts{Job: runjudge.Live, TimeLimit: f.needs.TimeLimit, UsesBucket: f.needs.UsesBucket, ReadsStdin: f.spec.Stdin}
+	facts := runjudge.Facts{Job: runjudge.Live, TimeLimit: f.needs.TimeLimit, StopIdle: f.needs.StopIdle, UsesBucket: f.needs.UsesBucket, ReadsStdin: f.spec.Stdin}
 	if !f.isPlaced() {
 		job, f.withdrawn, err = f.current(ctx)
 		if err != nil {

@@ -47,6 +47,7 @@ type Spec struct {
 	In, Out, Checkpoint string // directories of this machine, or s3:// URLs; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
+	StopIdle            time.Duration // 0: never
 
 	Secrets      map[string]string // their names, by variable
 	AuthSecret   string            // with the registry's login; "": none
@@ -166,6 +167,9 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 		Secrets: s.Secrets, AuthSecret: s.AuthSecret, Suppliers: s.Suppliers, NotSuppliers: s.NotSuppliers, Location: s.Location, Reach: s.Reach,
 		Mounts: s.Mounts, ClientHasInput: s.hasInputSnapshot(), Models: s.Models, ModelBytes: s.ModelBytes, ImageBytes: s.ImageBytes, Requires: s.Requires, Duration: s.TimeLimit,
 	}
+	if s.StopIdle > 0 && s.Network == "" { // a host might give its own network, whose traffic would keep the run going
+		spec.Network = "none"
+	}
 	if s.KeepOutput {
 		spec.LogKeep = detachedLogKeep
 	}
@@ -177,7 +181,7 @@ func (s *Spec) jobSpec(name string) *jobspec.Spec {
 func (s *Spec) addInit(job *api.Job, task *api.Task) {
 	config := batchinit.Config{AwaitStart: s.transfers(), AwaitRelease: s.fetches(), Stdin: s.Stdin, TimeLimit: s.TimeLimit,
 		BucketIn: bucket.IsURL(s.In), BucketOut: bucket.IsURL(s.Out), Volumes: s.Mounts.String(), ClientHasInput: s.hasInputSnapshot(),
-		RescueVolume: s.RescueVolume}
+		RescueVolume: s.RescueVolume, StopIdle: s.StopIdle}
 	if s.RescueVolume != "" {
 		job.SetMeta(volume.RescueMeta, s.RescueVolume)
 		needsClient := s.Stdin || slices.ContainsFunc(s.dirs(), func(d dir) bool { return d.sent })
@@ -198,6 +202,9 @@ func (s *Spec) addInit(job *api.Job, task *api.Task) {
 	task.Constrain(jobspec.Require("batch_init", ">=", fmt.Sprint(batchinit.Version)))
 	if config.ClientHasInput {
 		task.Constrain(jobspec.Require("input_fallback", ">=", "1"))
+	}
+	if s.StopIdle > 0 {
+		task.Constrain(jobspec.Require("stop_idle", ">=", "1"))
 	}
 	volumes := []string{}
 	for _, d := range s.allDirs() {

@@ -254,3 +254,12 @@ func TestARetryNeedsTheBucketForItsInput(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyARunWithStopIdleNeedsAHostThatKnowsIt(t *testing.T) {
+	for _, limit := range []time.Duration{0, time.Minute} {
+		task := (&Spec{StopIdle: limit, TimeLimit: time.Hour}).Job().TaskGroups[0].Tasks[0]
+		if got := constrains(task, "stop_idle"); got != (limit > 0) {
+			t.Errorf("--stop-idle %v: constrained: %v", limit, got)
+		}
+	}
+}

@@ -26,6 +26,8 @@ const (
 	ConfigVariable = "JOULE_BATCH_INIT"
 	// EndedFile appears in the task's local directory when the command has ended and results wait. It holds the exit code.
 	EndedFile = ".joule-ended"
+	// StartedFile appears there when the command of a run with Config.StopIdle starts.
+	StartedFile = ".joule-started"
 	// With Config.ClientHasInput, one of these files appears there before the command starts.
 	InputLoadedFile = ".joule-input-loaded" // /in has come from the bucket
 	InputWantedFile = ".joule-input-wanted" // the init waits for Put and Start
@@ -121,6 +123,8 @@ type Config struct {
 	AwaitRelease bool          `json:"await_release,omitempty"`
 	Stdin        bool          `json:"stdin,omitempty"`
 	TimeLimit    time.Duration `json:"time_limit_ns,omitempty"`
+	// StopIdle is for how long hostd lets the command be idle. Hosts with driver.joule.stop_idle know it.
+	StopIdle time.Duration `json:"stop_idle_ns,omitempty"`
 	// WorkerPort makes the task a worker of `joule map`, which runs the command for each request to this port.
 	// Hosts with driver.joule.serving know it.
 	WorkerPort int `json:"worker_port,omitempty"`

@@ -66,7 +66,8 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 			return ExitAbandoned, fmt.Errorf("make standard input: %w", err)
 		}
 	}
-	_ = os.Remove(endedPath()) // only a restarted task has one
+	_ = os.Remove(endedPath())   // only a restarted task has one
+	_ = os.Remove(startedPath()) // likewise
 	control, err := listen(pipeDir()+controlPipe, endStdin)
 	if err != nil {
 		return ExitAbandoned, err
@@ -76,6 +77,11 @@ func supervise(config string, args []string, run func([]string) int) (exit int, 
 	}
 	if err := taskFiles().awaitStart(c, control); err != nil {
 		return ExitAbandoned, err
+	}
+	if c.StopIdle > 0 {
+		if err := os.WriteFile(startedPath(), nil, 0o644); err != nil {
+			fmt.Fprintln(os.Stderr, "joule-init: --stop-idle won't stop this run:", err)
+		}
 	}
 	exit, err = runWithin(c.TimeLimit, func() int { return runCommand(c, args, run) })
 	if !c.AwaitRelease && !c.StoresInBucket() {
@@ -125,6 +131,8 @@ func runCommand(c Config, args []string, run func([]string) int) int {
 	}
 	return files.guarded(runWithReserve)
 }
+
+func startedPath() string { return filepath.Join(os.Getenv("NOMAD_TASK_DIR"), StartedFile) }
 
 func endedPath() string { return filepath.Join(os.Getenv("NOMAD_TASK_DIR"), EndedFile) }
 

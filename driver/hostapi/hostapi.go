@@ -207,6 +207,8 @@ type TaskStatus struct {
 	Pending bool `json:"pending,omitempty"`
 
 	Users *UserTraffic `json:"users,omitempty"` // nil: it has no service
+	// SessionsFile is where the plugin marks the sessions of a run with --stop-idle; "": nobody asks for them.
+	SessionsFile string `json:"sessions_file,omitempty"`
 }
 
 // GPUStatus is what is known of a task's GPUs.
@@ -274,6 +276,7 @@ type HostInfo struct {
 	Buckets       bool `json:"buckets,omitempty"`        // hostd copies tasks' files from and to buckets
 	Volumes       bool `json:"volumes,omitempty"`        // hostd mounts volumes and caches
 	InputFallback bool `json:"input_fallback,omitempty"` // hostd leaves /in to an attached client if the bucket fails
+	StopIdle      bool `json:"stop_idle,omitempty"`      // hostd stops idle runs that ask for it
 	ZstdVolumes   bool `json:"zstd_volumes,omitempty"`   // tasks read compressed snapshots
 	Postgres      bool `json:"postgres,omitempty"`       // members of pools get PostgreSQL's supervisor
 

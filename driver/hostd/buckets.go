@@ -46,6 +46,9 @@ func (t *task) reasonOfExit(rec *record, code, signal int) string {
 	if rec.EndedFirst && signal == 0 && code != batchinit.ExitIncomplete {
 		return startcode.Wrap(errors.New(cmp.Or(rec.StopReason, "stopped after its command had ended")), startcode.Finished).Error()
 	}
+	if rec.IdleStop != "" {
+		return cmp.Or(rec.StopReason, rec.IdleStop)
+	}
 	hasGivenUp := code == batchinit.ExitAbandoned || t.signalled.Load()
 	if rec.StopReason != "" || !hasGivenUp || !hasMarker(&rec.Request, batchinit.NoClientFile) {
 		return rec.StopReason

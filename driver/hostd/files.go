@@ -80,6 +80,8 @@ type record struct {
 	SeqBase     uint64               `json:"seq_base,omitempty"`    // see loadMeter
 	NomadID     string               `json:"nomad_id,omitempty"`    // see rename
 	CardFault   string               `json:"card_fault,omitempty"`  // see noteCardFault
+	IdleWarned  bool                 `json:"idle_warned,omitempty"` // the next hostd must withdraw the warning
+	IdleStop    string               `json:"idle_stop,omitempty"`   // like StopReason, which overrides it
 
 	// Of a run: it has got a stop signal, and its command had ended by then.
 	Signalled  bool `json:"signalled,omitempty"`

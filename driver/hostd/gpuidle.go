@@ -21,6 +21,7 @@ type idleWatch struct {
 	cards      map[string]idleSpan
 	cpu        time.Duration // the task's total at the last check
 	isReported bool
+	spans      uint64 // how many have begun
 }
 
 // idleSpan is a series of samples without use.
@@ -43,6 +44,7 @@ func (w *idleWatch) extend(uuid string, s gpu.Sample, gapMaxUs uint64) {
 	span, isKnown := w.cards[uuid]
 	if !isKnown || s.Percent > 0 || s.AtUs > span.lastUs+gapMaxUs {
 		span = idleSpan{firstUs: s.AtUs, cpuBefore: w.cpu}
+		w.spans++
 	}
 	span.lastUs = max(span.lastUs, s.AtUs)
 	if w.cards == nil {
@@ -73,6 +75,18 @@ func (w *idleWatch) shouldReport(cpu time.Duration, servesRequests bool) bool {
 		delete(w.cards, uuid)
 	}
 	return false
+}
+
+// uses returns a count that grows with each use of a card and each gap, and whether every card has a recent sample.
+func (w *idleWatch) uses(cards []string, now time.Time) (count uint64, isKnown bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, uuid := range cards {
+		if now.Sub(time.UnixMicro(int64(w.cards[uuid].lastUs))).Abs() > gpuUnreadAfter {
+			return 0, false
+		}
+	}
+	return w.spans, true
 }
 
 // restart forgets all spans.

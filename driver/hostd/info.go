@@ -112,6 +112,7 @@ func (d *daemon) info(ctx context.Context) *hostapi.HostInfo {
 		Volumes:         !d.cfg.PlainProcesses,
 		ZstdVolumes:     !d.cfg.PlainProcesses,
 		InputFallback:   !d.cfg.PlainProcesses,
+		StopIdle:        !d.cfg.PlainProcesses,
 		Buckets:         !d.cfg.PlainProcesses,
 		Postgres:        r.Postgres,
 		Metering:        r.Metering,

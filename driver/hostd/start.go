@@ -267,6 +267,9 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 		t.d.wg.Go(func() { t.reportReadings(p) })
 	}
 	t.startTransfers(p, &req)
+	if t.stopIdle > 0 && req.Pool == nil {
+		t.d.wg.Go(func() { t.stopWhenIdle(p) })
+	}
 	if t.expected {
 		t.d.wg.Go(t.outlast)
 	}

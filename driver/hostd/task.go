@@ -38,6 +38,7 @@ type task struct {
 	reserved    int64            // MiB
 	login       *hostapi.Login   // its job's for the image's registry: in memory alone
 	devices     []string         // UUIDs of the GPUs it holds until it has exited
+	stopIdle    time.Duration    // see stopWhenIdle; 0: never
 	giveUp      func()           // ends a start under way
 	// unstopped ends when signalled is set.
 	unstopped   context.Context
@@ -123,6 +124,7 @@ func (d *daemon) newTask(rec record) *task {
 		memory:   memoryLimit(&rec.Request),
 		reserved: rec.Request.MemoryMiB,
 		devices:  rec.Request.Devices,
+		stopIdle: transferConfig(&rec.Request).StopIdle,
 		log:      d.log.With("task", rec.Request.ID),
 		ready:    make(chan struct{}),
 		exited:   make(chan struct{}),
@@ -205,6 +207,9 @@ func (t *task) status() *hostapi.TaskStatus {
 	if t.proc != nil {
 		spec := t.proc.Spec()
 		st.Runtime, st.RuntimeRoot, st.Bundle = spec.Runtime, spec.RuntimeRoot, spec.Bundle
+	}
+	if t.stopIdle > 0 {
+		st.SessionsFile = filepath.Join(t.dir, sessionsFile)
 	}
 	st.Standby, st.Users, st.Pending = t.isFrozen(), t.userTraffic(), t.pending()
 	if m := t.member.Load(); m != nil && t.exit == nil {

@@ -8,11 +8,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
+	"github.com/joulecloud/joule/driver/internal/idlestop"
 	"github.com/joulecloud/joule/driver/oci"
 )
 
@@ -45,6 +47,7 @@ type execCommand struct {
 	tmp       string // of the runtime's
 	user      oci.HostUser
 	outputs   []*output
+	session   io.Closer // keeps the task from counting as idle; nil: it doesn't
 }
 
 // output is a pipe that a command writes to.
@@ -140,7 +143,27 @@ func (d *Driver) newExec(id string, command []string, tty bool) (*execCommand, e
 	}
 	x.cmd.Env = []string{"PATH=" + defaultPath}
 	x.cmd.WaitDelay = execLinger
+	if st.SessionsFile != "" && isSession(command) {
+		// A full disk must not keep the user out. hostd can't make the file then either, and takes the use for unknown.
+		x.session, _ = idlestop.BeginSession(st.SessionsFile)
+	}
 	return x, nil
+}
+
+// isSession reports whether a command is a user's, and not one of the requests with which `joule run` copies files.
+func isSession(command []string) bool {
+	if len(command) < 3 || command[0] != batchinit.Program {
+		return true
+	}
+	return slices.Contains([]string{batchinit.Shell, batchinit.Dial, batchinit.SFTP, batchinit.Stdin}, command[2])
+}
+
+// release removes what the command has needed on the host.
+func (x *execCommand) release() {
+	_ = os.RemoveAll(x.tmp)
+	if x.session != nil {
+		_ = x.session.Close() // only read
+	}
 }
 
 // copiesFiles reports whether a command is `joule run` fetching a checkpoint or results.
@@ -161,7 +184,7 @@ func (x *execCommand) start() error {
 // drop is for a command that isn't started.
 func (x *execCommand) drop() {
 	x.closeFiles()
-	os.RemoveAll(x.tmp)
+	x.release()
 }
 
 // closeFiles closes what the runtime has, or never will.
@@ -177,7 +200,7 @@ func (x *execCommand) closeFiles() {
 // wait returns the command's exit code; when ctx ends first, the command is
 // killed and the error is ctx's.
 func (x *execCommand) wait(ctx context.Context) (int, error) {
-	defer os.RemoveAll(x.tmp)
+	defer x.release()
 	defer x.drain()
 	ended := make(chan error, 1)
 	go func() { ended <- x.cmd.Wait() }()

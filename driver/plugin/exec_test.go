@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin"
 	"github.com/joulecloud/joule/driver/nomadplugin/agenttest"
@@ -390,5 +391,16 @@ func TestExecSaysThatItsTaskFroze(t *testing.T) {
 	}()
 	if _, _, stderr := r.Shell(t, cfg.Id, ": >"+started+"; sleep 1.5", false, ""); stderr != frozenNotice {
 		t.Errorf("got %q, want the notice once", stderr)
+	}
+}
+
+func TestJoulesOwnCopiesAreNoSessions(t *testing.T) {
+	for verb, want := range map[string]bool{"shell": true, "dial": true, "sftp": true, "stdin": true, "save": false, "fingerprint": false} {
+		if got := isSession([]string{batchinit.Program, batchinit.Flag, verb}); got != want {
+			t.Errorf("%s: got %v", verb, got)
+		}
+	}
+	if !isSession([]string{"sh", "-c", "save"}) || !isSession([]string{batchinit.Program}) {
+		t.Error("a user's command is no session")
 	}
 }

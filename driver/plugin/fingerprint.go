@@ -171,6 +171,9 @@ func describe(info *hostapi.HostInfo, err error, last *nomadpb.FingerprintRespon
 	if info.InputFallback {
 		fp.Attributes[attrPrefix+".input_fallback"] = intAttr(1)
 	}
+	if info.StopIdle {
+		fp.Attributes[attrPrefix+".stop_idle"] = intAttr(1)
+	}
 	if info.RefusedBucket != "" {
 		flag(".refuses_bucket", true)
 	}

@@ -32,6 +32,19 @@ func hadEvent(a *api.AllocationListStub, code string) bool {
 	return slices.ContainsFunc(taskState(a).Events, func(e *api.TaskEvent) bool { return e != nil && e.Details["code"] == code })
 }
 
+// idleWarning returns the host's warning of a stop for idleness, unless it has been withdrawn.
+func idleWarning(state *api.TaskState) (warning string) {
+	for _, e := range state.Events {
+		switch cmp.Or(e, &api.TaskEvent{}).Details["code"] {
+		case "idle_warning":
+			warning = e.DisplayMessage
+		case "idle_withdrawn":
+			warning = ""
+		}
+	}
+	return warning
+}
+
 func isWanted(a *api.AllocationListStub) bool {
 	return a.DesiredStatus != api.AllocDesiredStatusStop && a.DesiredStatus != api.AllocDesiredStatusEvict
 }
@@ -97,6 +110,9 @@ func (f *Facts) judgeAttempt(attempt *joulev1.RunAttempt) {
 	isUnderWay := a.ClientStatus == api.AllocClientStatusPending || a.ClientStatus == api.AllocClientStatusRunning
 	if isUnderWay && !WasLost(a) && (hasStarted || isWanted(a)) {
 		attempt.Detail = ""
+		if f.StopIdle > 0 {
+			attempt.Detail = idleWarning(state)
+		}
 		if n := len(state.Events); !hasStarted && n > 0 && state.Events[n-1] != nil {
 			attempt.Detail = state.Events[n-1].DisplayMessage
 		}
@@ -157,6 +173,8 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 		f.judgeExit(attempt, end)
 	case f.LeaseCauses[attempt.AllocId] != "": // a host's word can't restart what the servers have stopped
 		attempt.Cause = f.LeaseCauses[attempt.AllocId]
+	case code == startcode.Idle && f.StopIdle > 0:
+		attempt.Cause, attempt.Detail = joulev1.RunCauseIdle, fmt.Sprintf("it was idle for %v (--stop-idle)", f.StopIdle)
 	case code == startcode.NoClient:
 		attempt.Cause, attempt.ExitCode = joulev1.RunCauseStopped, new(int32(exitcode.Stopped))
 	case code.Fault() == startcode.Host:

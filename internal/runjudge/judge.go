@@ -73,6 +73,7 @@ type Facts struct {
 
 	Detached   bool
 	TimeLimit  time.Duration // 0: none
+	StopIdle   time.Duration // 0: never
 	UsesBucket bool
 	ReadsStdin bool // so its first attempt that starts is its last
 }
@@ -240,7 +241,7 @@ func (f *Facts) setState(run *joulev1.Run, v Verdict) {
 	run.Cause, run.Detail, run.ExitCode, run.EndedUnixMs = "", "", nil, 0
 	switch {
 	case isUnderWay && last.StartedUnixMs != 0:
-		run.State = joulev1.RunRunning
+		run.State, run.Detail = joulev1.RunRunning, last.Detail
 	case isUnderWay:
 		run.State, run.Detail = joulev1.RunWaiting, strings.TrimSuffix("starting on "+last.Host+": "+last.Detail, ": ")
 	case f.goesOn(v):
@@ -262,7 +263,7 @@ func (f *Facts) setState(run *joulev1.Run, v Verdict) {
 
 func stateAfter(last *joulev1.RunAttempt) string {
 	switch last.Cause {
-	case joulev1.RunCauseNoMoney, joulev1.RunCauseBudget, joulev1.RunCauseMoved, joulev1.RunCauseStopped:
+	case joulev1.RunCauseNoMoney, joulev1.RunCauseBudget, joulev1.RunCauseMoved, joulev1.RunCauseIdle, joulev1.RunCauseStopped:
 		return joulev1.RunStopped
 	}
 	if last.Cause == joulev1.RunCauseExited && last.GetExitCode() == 0 {

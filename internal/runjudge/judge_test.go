@@ -234,3 +234,43 @@ func TestR3_AStoppedRunLastsWhileItsDrainedTaskSaves(t *testing.T) {
 		t.Errorf("got %v, want the first attempt to go on", run)
 	}
 }
+
+func TestAnIdleRunStaysStopped(t *testing.T) {
+	for name, c := range map[string]struct {
+		stopIdle         time.Duration
+		leaseCause, want string
+	}{
+		"with the flag":              {time.Minute, "", "stopped idle 125: it was idle for 1m0s (--stop-idle)"},
+		"a host's claim without it":  {0, "", "stopped stopped 125: anything"},
+		"the servers stopped it too": {time.Minute, "no_money", "stopped no_money 125: anything"},
+	} {
+		run, f := &joulev1.Run{}, factsOf(allocs{stoppedByHost("stopped: anything (code: idle)")})
+		f.StopIdle, f.LeaseCauses = c.stopIdle, map[string]string{"0": c.leaseCause}
+		v := Judge(run, f)
+		if got := fmt.Sprintf("%s %s %d: %s", run.State, run.Cause, ExitCode(run), EndingOf(run).Failure); got != c.want || v.Resubmit {
+			t.Errorf("%s: got %q, resubmit %v; want %q", name, got, v.Resubmit, c.want)
+		}
+	}
+}
+
+func TestARunShowsAnIdleWarningWhileItHolds(t *testing.T) {
+	warning := &api.TaskEvent{DisplayMessage: "soon", Details: map[string]string{"code": "idle_warning"}}
+	withdrawal := &api.TaskEvent{Details: map[string]string{"code": "idle_withdrawn"}}
+	for name, c := range map[string]struct {
+		stopIdle time.Duration
+		events   []*api.TaskEvent
+		want     string
+	}{
+		"warned":           {time.Minute, []*api.TaskEvent{withdrawal, warning, nil}, "soon"},
+		"used again":       {time.Minute, []*api.TaskEvent{warning, withdrawal}, ""},
+		"without the flag": {0, []*api.TaskEvent{warning}, ""},
+	} {
+		state := &api.TaskState{State: "running", StartedAt: endedAt, Events: c.events}
+		run, f := &joulev1.Run{}, factsOf(allocs{{ClientStatus: "running", TaskStates: map[string]*api.TaskState{"main": state}}})
+		f.Job, f.StopIdle = Live, c.stopIdle
+		Judge(run, f)
+		if run.State != joulev1.RunRunning || run.Detail != c.want {
+			t.Errorf("%s: got %s: %q, want %q", name, run.State, run.Detail, c.want)
+		}
+	}
+}

@@ -19,6 +19,7 @@ const (
 	Interrupted  Code = "interrupted"     // the task ran until its host restarted, or its shim died
 	NoClient     Code = "no_client"       // an attached `joule run` was away, so the task ended without starting its command
 	Finished     Code = "finished"        // the task was stopped after its command had ended, and has delivered its files all the same
+	Idle         Code = "idle"            // the task ran until it had been idle for its run's --stop-idle
 	Unsuited     Code = "unsuited"        // the image needs a newer driver, or another architecture
 	GPUWithheld  Code = "gpu_withheld"    // the card that Nomad has assigned is no longer for sale, so the task didn't start
 	GPULost      Code = "gpu_lost"        // the task ran until one of its cards vanished

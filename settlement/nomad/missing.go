@@ -124,6 +124,8 @@ func describeExclusion(why string) string {
 		return "without such a network"
 	case strings.HasPrefix(why, "${attr.driver.joule.batch_init}"):
 		return "whose joule is too old for files, standard input and time limits"
+	case strings.HasPrefix(why, "${attr.driver.joule.stop_idle}"):
+		return "whose joule is too old for --stop-idle"
 	case strings.HasPrefix(why, "${attr.driver.joule.saves_out}"):
 		return "whose joule is too old to save /out with a checkpoint"
 	case strings.HasPrefix(why, "${attr.driver.joule.volumes}"), strings.HasPrefix(why, "${attr.driver.joule.input_fallback}"):

@@ -29,3 +29,10 @@ func TestAdviceFitsTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestAHostWithoutStopIdleIsNamed(t *testing.T) {
+	metric := &api.AllocationMetric{NodesEvaluated: 2, ConstraintFiltered: map[string]int{"${attr.driver.joule.stop_idle} >= 1": 2}}
+	if got := Missing(map[string]*api.AllocationMetric{"run": metric}); got != "2 hosts whose joule is too old for --stop-idle" {
+		t.Errorf("got %q", got)
+	}
+}

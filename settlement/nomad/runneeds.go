@@ -10,6 +10,7 @@ import (
 // RunNeeds is what a job of `joule run` asks of its task's init.
 type RunNeeds struct {
 	TimeLimit   time.Duration `json:"time_limit_ns"`
+	StopIdle    time.Duration `json:"stop_idle_ns"`
 	NeedsClient bool          `json:"await_start"` // `joule run` passes it files or standard input
 	ReadsStdin  bool          `json:"stdin"`
 	UsesBucket  bool          `json:"-"`

@@ -48,6 +48,7 @@ func runCommand(b *frame.Builder) *cli.Command {
 			&cli.StringFlag{Name: "checkpoint-every", Value: "30s", Usage: "`TIME` between copies of /checkpoint, and between snapshots of volumes"},
 			frame.TextFlag("bucket-secret", "the `NAME` of the secret with the key for s3:// URLs (default: the key in the AWS_ variables or the AWS profile, which is stored as a secret)"),
 			&cli.StringFlag{Name: "time-limit", Usage: "stop the command after this `TIME`, such as 2h"},
+			&cli.StringFlag{Name: "stop-idle", Usage: "save and stop the run when its GPUs, CPU and connections have been idle for this `TIME`, such as 30m"},
 			&cli.StringFlag{Name: "max-wait", Usage: "maximum `TIME` to wait for the command to start"},
 			&cli.StringFlag{Name: "log-buffer", Usage: "`MIB` of output that the host buffers until it is fetched (default 280)"},
 			&cli.BoolFlag{Name: "detach", Usage: "return as soon as the job is submitted; joule logs NAME shows the output, and joule wait NAME the end and the results"},
@@ -239,6 +240,9 @@ func readJobText(in *frame.Invocation, o *frame.JobOptions) error {
 	if in.CLI.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
 		return frame.Invalidf("", "--network: must be bridge, host or none (got %q)", frame.Short(o.Network))
 	}
+	if o.Network == "host" && o.StopIdle > 0 {
+		return frame.Invalidf("", "--stop-idle: can't tell the run's traffic from the host's with --network host")
+	}
 	if o.Network == "" && os.Getenv("JOULE_NETWORK") != "none" { // as for an app, the variable's "none" asks for no network
 		o.Network, o.NetworkOptional = "bridge", true
 	}
@@ -257,7 +261,7 @@ func readJobTimes(in *frame.Invocation, o *frame.JobOptions) error {
 		}
 		return nil
 	}
-	return cmp.Or(read("time-limit", &o.TimeLimit), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
+	return cmp.Or(read("time-limit", &o.TimeLimit), read("stop-idle", &o.StopIdle), read("max-wait", &o.MaxWait), read("checkpoint-every", &o.CheckpointEvery))
 }
 
 // readJobTransfers reads the flags for files, and the others that need `joule run` to stay attached.

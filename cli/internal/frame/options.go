@@ -62,6 +62,7 @@ type JobSpec struct {
 	In, Out, Checkpoint string // directories of this machine, or s3:// URLs; "": none
 	CheckpointEvery     time.Duration
 	TimeLimit, MaxWait  time.Duration // 0: none
+	StopIdle            time.Duration // 0: never
 
 	Secrets      map[string]string // their names, by variable
 	AuthSecret   string            // with the registry's login; "": none

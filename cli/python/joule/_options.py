@@ -246,6 +246,7 @@ class RunOptions(GlobalOptions, total=False):
     checkpoint_every: Value
     bucket_secret: Value
     time_limit: Value
+    stop_idle: Value
     max_wait: Value
     log_buffer: Value
     detach: Switch

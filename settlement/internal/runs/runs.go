@@ -140,7 +140,7 @@ func (r *Records) read(ctx context.Context, entries []*api.VariableMetadata, wit
 }
 
 // current reads a record, and refreshes it where sync can't notice a change: if its job was purged while this server
-// didn't look, or for the progress of a start that somebody watches. It returns nil if the record is gone.
+// didn't look, or for a detail that comes from the task's events. It returns nil if the record is gone.
 func (r *Records) current(ctx context.Context, entry *api.VariableMetadata, isWatched bool) (*record, error) {
 	rec, err := r.store.get(ctx, entry)
 	if err != nil || rec == nil || rec.settled {
@@ -148,7 +148,7 @@ func (r *Records) current(ctx context.Context, entry *api.VariableMetadata, isWa
 	}
 	job := nomad.JobID{Namespace: entry.Namespace, ID: rec.run.Name}
 	_, isListed := r.lastSeen(job)
-	if isListed && (!isWatched || rec.run.State != joulev1.RunWaiting) {
+	if isListed && !rec.mayHaveOldDetail(isWatched) {
 		return rec, nil
 	}
 	if _, err := r.refresh(ctx, job, nil); err != nil {

@@ -88,6 +88,20 @@ func (r *record) nomadJob() string {
 	return string(text)
 }
 
+// mayHaveOldDetail reports whether a task event may have changed the run's detail: the progress of a start, or a warning
+// of --stop-idle. A list of runs doesn't look for new details, but shows no warning that was withdrawn.
+func (r *record) mayHaveOldDetail(isWatched bool) bool {
+	if r.run.State != joulev1.RunRunning {
+		return isWatched && r.run.State == joulev1.RunWaiting
+	}
+	if !isWatched {
+		return r.run.Detail != ""
+	}
+	var job api.Job
+	err := json.Unmarshal([]byte(r.nomadJob()), &job)
+	return err != nil || nomad.NeedsOfRun(&job).StopIdle > 0 // a large job isn't stored
+}
+
 // store reads and writes records. It caches them, since a list of variables lacks their content.
 type store struct {
 	nomad *api.Client

@@ -31,7 +31,7 @@ func update(l *ledger.Ledger, namespace string, run *joulev1.Run, o *observation
 		describe(run, o.spec)
 		needs := nomad.NeedsOfRun(o.spec)
 		facts.TimeLimit, facts.UsesBucket, facts.Detached = needs.TimeLimit, needs.UsesBucket, o.spec.Meta[nomad.DetachedMeta] != ""
-		facts.ReadsStdin = needs.ReadsStdin
+		facts.ReadsStdin, facts.StopIdle = needs.ReadsStdin, needs.StopIdle
 	}
 	for _, a := range o.allocs {
 		facts.Allocs = append(facts.Allocs, a.AllocationListStub)

@@ -184,3 +184,22 @@ func TestR4_AHostCannotUndoAnOperatorsStop(t *testing.T) {
 		}
 	}
 }
+
+func TestAnIdleWarningIsLookedForOnlyWhereItCanChange(t *testing.T) {
+	for _, c := range []struct {
+		config, detail  string
+		isWatched, want bool
+	}{
+		{`{"stop_idle_ns":1}`, "", true, true},
+		{`{}`, "", true, false},
+		{`{"stop_idle_ns":1}`, "", false, false},
+		{`{"stop_idle_ns":1}`, "a warning", false, true},
+	} {
+		job := runJob("j", "id")
+		job.TaskGroups[0].Tasks[0].Env = map[string]string{"JOULE_BATCH_INIT": c.config}
+		rec := &record{run: &joulev1.Run{State: joulev1.RunRunning, Detail: c.detail}, packedJob: packJob(job)}
+		if got := rec.mayHaveOldDetail(c.isWatched); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}

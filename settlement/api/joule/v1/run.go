@@ -21,6 +21,7 @@ const (
 	RunCauseHostLost    = "host_lost"
 	RunCauseGPUFailed   = "gpu_failed"
 	RunCauseMoved       = "moved"
+	RunCauseIdle        = "idle"
 	RunCauseStopped     = "stopped"
 )
 

@@ -340,7 +340,7 @@ type RunAttempt struct {
 	StartedUnixMs int64                  `protobuf:"varint,5,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"` // 0: it hasn't started
 	EndedUnixMs   int64                  `protobuf:"varint,6,opt,name=ended_unix_ms,json=endedUnixMs,proto3" json:"ended_unix_ms,omitempty"`       // 0: it hasn't ended
 	// "exited", "out_of_memory", "time_limit", "incomplete" (its files weren't copied), "cant_start", "no_money",
-	// "budget", "host_lost", "gpu_failed", "moved" (its host was drained or paused) or "stopped"; empty until its end.
+	// "budget", "host_lost", "gpu_failed", "idle", "moved" (its host was drained or paused) or "stopped"; empty until its end.
 	Cause         string    `protobuf:"bytes,7,opt,name=cause,proto3" json:"cause,omitempty"`
 	Detail        string    `protobuf:"bytes,8,opt,name=detail,proto3" json:"detail,omitempty"`
 	ExitCode      *int32    `protobuf:"varint,9,opt,name=exit_code,json=exitCode,proto3,oneof" json:"exit_code,omitempty"`
