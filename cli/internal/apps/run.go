@@ -240,7 +240,7 @@ func readJobText(in *frame.Invocation, o *frame.JobOptions) error {
 	if in.CLI.IsSet("network") && !slices.Contains([]string{"bridge", "host", "none"}, o.Network) {
 		return frame.Invalidf("", "--network: must be bridge, host or none (got %q)", frame.Short(o.Network))
 	}
-	if o.Network == "host" && o.StopIdle > 0 {
+	if o.Network == "host" && in.CLI.IsSet("stop-idle") {
 		return frame.Invalidf("", "--stop-idle: can't tell the run's traffic from the host's with --network host")
 	}
 	if o.Network == "" && os.Getenv("JOULE_NETWORK") != "none" { // as for an app, the variable's "none" asks for no network
