@@ -267,7 +267,7 @@ func (t *task) hold(ctx context.Context, p container.Proc) {
 		t.d.wg.Go(func() { t.reportReadings(p) })
 	}
 	t.startTransfers(p, &req)
-	if t.stopIdle > 0 && req.Pool == nil {
+	if t.stopIdle > 0 {
 		t.d.wg.Go(func() { t.stopWhenIdle(p) })
 	}
 	if t.expected {

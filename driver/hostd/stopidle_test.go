@@ -38,6 +38,7 @@ func TestUseIsUnknownWithoutEachReading(t *testing.T) {
 		"all readings":       {func(*task) {}, true},
 		"before the command": {func(t *task) { t.rec.Request.LocalDir += "/empty" }, false},
 		"after the command":  {func(t *task) { _ = os.WriteFile(filepath.Join(t.dir, batchinit.EndedFile), nil, 0o600) }, false},
+		"frozen":             {func(t *task) { t.stage.Store(uint32(standingBy)) }, false},
 		"no CPU":             {func(t *task) { t.proc = procWithoutCPU{&fakeProc{}} }, false},
 		"no network":         {func(t *task) { t.started.Pid = -1 }, false},
 		"no sessions":        {func(t *task) { t.dir += "/missing" }, false},

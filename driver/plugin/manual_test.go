@@ -25,7 +25,7 @@ func TestManualHasEveryAttribute(t *testing.T) {
 	memory, mig := uint64(1), true
 	fp := describe(&hostapi.HostInfo{DownloadMbit: 100, SellsUntil: time.Now(),
 		ProtocolVersion: hostapi.Version, Runtimes: map[string]string{"NAME": "1"}, RuntimeFaults: map[string]string{"NAME": "x"},
-		Buckets: true, Volumes: true, ZstdVolumes: true, InputFallback: true, RefusedBucket: "x", Postgres: true, StrictCap: true, NomadGuard: true, ImagesFault: "x", Metering: "x", Supplier: "x", DiskMax: 1, CacheMiB: 10 << 10, Pause: hostapi.PauseState{Paused: true, Until: time.Unix(1, 0)},
+		Buckets: true, Volumes: true, ZstdVolumes: true, InputFallback: true, StopIdle: true, RefusedBucket: "x", Postgres: true, StrictCap: true, NomadGuard: true, ImagesFault: "x", Metering: "x", Supplier: "x", DiskMax: 1, CacheMiB: 10 << 10, Pause: hostapi.PauseState{Paused: true, Until: time.Unix(1, 0)},
 		OnlineSince: time.Unix(1, 0), Offer: &hostapi.Prices{},
 		GPU: &hostapi.GPUInfo{CUDAVersion: "12.8", Metering: "x", DriverVersion: "x", Problems: []string{"x"}, Faulty: []string{"x"},
 			Devices: []hostapi.GPUDevice{{UUID: "a", Model: "x", MemoryMiB: &memory, MIG: &mig}}},
