@@ -73,10 +73,11 @@ func TestACardsUseAndGapsAreCounted(t *testing.T) {
 
 func TestNetworkBytesGrowWithTraffic(t *testing.T) {
 	r := newRig(t)
-	before := testkit.Must(networkBytes(os.Getpid()))
+	pid := os.Getppid() // other tests may leave this process's main thread in a task's network
+	before := testkit.Must(networkBytes(pid))
 	r.start()
 	r.run(request(1)) // hostd opens the lease over loopback
-	if after := testkit.Must(networkBytes(os.Getpid())); after <= before {
+	if after := testkit.Must(networkBytes(pid)); after <= before {
 		t.Errorf("got %d bytes, then %d", before, after)
 	}
 }
