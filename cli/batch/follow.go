@@ -37,7 +37,6 @@ type follower struct {
 	stdin          io.Reader
 	stdout, stderr *spool
 	events         *events.Stream
-	whyHeld        func(name string) string // may be nil
 
 	record    *joulev1.Run // what the judge has found so far
 	verdict   runjudge.Verdict
@@ -309,8 +308,8 @@ func (f *follower) printPlace() {
 	}
 	f.askedPlaceAt = time.Now()
 	why := ""
-	if f.whyHeld != nil {
-		why = f.whyHeld(f.name)
+	if f.spec.WhyHeld != nil {
+		why = f.spec.WhyHeld(f.name)
 	}
 	f.printStatus("%s waits: %s", f.name, cmp.Or(why, runjudge.HeldReason))
 }

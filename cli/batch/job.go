@@ -78,6 +78,8 @@ type Spec struct {
 	Local *localdirs.Record
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
 	InSkip func(name string) bool
+	// WhyHeld returns the place and the reason of a run that waits for its turn, or "". It may be nil.
+	WhyHeld func(name string) string
 
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known

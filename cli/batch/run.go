@@ -32,8 +32,6 @@ const (
 // Runner runs jobs on a Nomad cluster.
 type Runner struct {
 	Events *events.Stream // may be nil
-	// WhyHeld returns the place and the reason of a run that waits for its turn, or "". It may be nil.
-	WhyHeld func(name string) string
 
 	nomad     *api.Client
 	namespace string // of jobs without one
@@ -218,7 +216,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	// The follower outlives ctx, to fetch what the command writes while it is stopped.
 	following, leave := context.WithCancel(context.WithoutCancel(ctx))
 	defer leave()
-	f := &follower{submission: sub, abort: abort, stdin: r.in, events: r.Events, whyHeld: r.WhyHeld, local: cmp.Or(s.Local, &localdirs.Record{}),
+	f := &follower{submission: sub, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{}),
 		stdout: newSpool(following, r.out, func(err error) { abort(writeError("standard output", err)) }),
 		stderr: newSpool(following, r.err, func(err error) { abort(writeError("standard error", err)) })}
 	ended := make(chan struct{})

@@ -25,7 +25,7 @@ func runJob(ctx context.Context, o command.JobOptions) (name string, exit int, e
 		return "", 0, command.Invalid(err)
 	}
 	defer r.Close()
-	r.Events, r.WhyHeld = o.Events, o.WhyHeld
+	r.Events = o.Events
 	s := batch.Spec(o.JobSpec)
 	if o.Detach {
 		name, err = r.Submit(ctx, &s)

@@ -34,8 +34,6 @@ type JobOptions struct {
 	Nomad  *api.Config // where the job is submitted
 	Detach bool
 	Events *events.Stream // gets the command's output too; may be nil
-	// WhyHeld is as in batch.Runner.
-	WhyHeld func(name string) string
 }
 
 // JobSpec has the fields of batch.Spec, but is a type of its own: both are released.
@@ -93,6 +91,8 @@ type JobSpec struct {
 	Local *localdirs.Record
 	// InSkip adds to InOmit whenever In is sent, since files may appear while a run waits. It may be nil.
 	InSkip func(name string) bool
+	// WhyHeld returns the place and the reason of a run that waits for its turn, or "". It may be nil.
+	WhyHeld func(name string) string
 
 	Requires   nomad.Requirements
 	ImageBytes int64 // 0: not known
