@@ -241,7 +241,7 @@ func (s *script) deps(out, errs io.Writer) command.Deps {
 			var err error
 			if !o.Detach {
 				o.RescueVolume = regexp.MustCompile(`^run\.\w+`).ReplaceAllString(o.RescueVolume, "run.RANDOM")
-				o.FetchRescued, o.Local, o.InSkip = nil, nil, nil // their addresses change with each build
+				o.FetchRescued, o.Local, o.InSkip, o.WhyHeld = nil, nil, nil, nil // their addresses change with each build
 				_, err = fmt.Fprintf(errs, "%+v\n", o.JobSpec)
 			}
 			exit := 0
