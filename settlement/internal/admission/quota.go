@@ -28,6 +28,18 @@ func DefaultQuota() Quota {
 	return Quota{Horizon: 10 * time.Minute, Tasks: 10_000, MemoryMiB: math.MaxInt64, GPUs: math.MaxInt64}
 }
 
+// Cut returns the part of some room that the limits allow at once.
+func (q *Quota) Cut(r Room) Room {
+	part := 1.0
+	for _, of := range [][2]int64{{q.Tasks, r.Tasks}, {q.MemoryMiB, r.MemoryMiB}, {q.GPUs, r.GPUs}} {
+		if limit, wanted := of[0], of[1]; wanted > limit {
+			part = min(part, float64(limit)/float64(wanted))
+		}
+	}
+	cut := func(amount int64) int64 { return int64(float64(amount) * part) }
+	return Room{Tasks: cut(r.Tasks), MHz: cut(r.MHz), MemoryMiB: cut(r.MemoryMiB), GPUs: cut(r.GPUs)}
+}
+
 // Prices are the market's usual prices, in nUSD an hour.
 type Prices struct {
 	Task, Core, GiB, GPU float64

@@ -67,6 +67,18 @@ func shapeOf(job *api.Job, need *nomad.Need) string {
 	return string(sum[:])
 }
 
+// IsScheduling reports whether Nomad is about to place a job. A reschedule block's delay of hours is a pending evaluation too.
+func (m *Mirror) IsScheduling(job nomad.JobID) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	for _, e := range m.store.evaluations[job] {
+		if e.Status == api.EvalStatusPending && e.WaitUntil.Before(time.Now()) {
+			return true
+		}
+	}
+	return false
+}
+
 // Changed returns a channel that is closed at the mirror's next change.
 func (m *Mirror) Changed() <-chan struct{} {
 	m.mu.RLock()

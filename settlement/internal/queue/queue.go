@@ -82,6 +82,9 @@ func (q *Queue) Submit(ctx context.Context, job *api.Job, submitter string, isNe
 	if err := q.stamp(ctx, job, submitter); err != nil || !isNewRun {
 		return false, "", err
 	}
+	if nomadstate.WaitingOf(job) == nil { // the constraint for its volumes was one too many
+		return false, "", &admission.Refusal{Field: "constraint", Why: "the run has too many constraints to wait for its turn"}
+	}
 	passes, warning, err := q.passes(ctx, job)
 	if !passes {
 		market.Hold(job)

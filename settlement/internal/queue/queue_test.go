@@ -148,7 +148,7 @@ func TestR8_OnlyAQuotaThatMakesRunsWaitAdmitsThem(t *testing.T) {
 	}
 	r.releaseAll()
 	r.awaitPlaced("acme/run-0", "acme/run-1")
-	customer := ledger.Customer{Name: "acme", Namespace: "acme"}
+	customer := ledger.Customer{Name: "acme", Namespace: "acme", PayIn: ledger.USD}
 	with := func(quota admission.Quota) *tenants.Tenants {
 		checker := tenants.New(tenants.Config{Quota: quota}, "s1", r.nomad, &r.ledger, r.Log)
 		checker.State = r.State
@@ -163,6 +163,13 @@ func TestR8_OnlyAQuotaThatMakesRunsWaitAdmitsThem(t *testing.T) {
 	workers.TaskGroups[0].Scaling = &api.ScalingPolicy{Max: new(int64(16))}
 	two := newRun("acme/two", 100)
 	two.TaskGroups[0].Count = new(2)
+	twoGroups := newRun("acme/groups", 100)
+	twoGroups.Type, twoGroups.Meta = workers.Type, nil
+	twoGroups.TaskGroups = append(twoGroups.TaskGroups, workers.TaskGroups...)
+	r.apply(&ledger.Deposit{Customer: "acme", Currency: ledger.USD, Amount: 3.5e9, Ref: "three-tasks"})
+	paidFor := func(tasks int64) admission.Quota {
+		return admission.Quota{Tasks: tasks, MemoryMiB: 1000, Waits: true, Horizon: time.Hour}
+	}
 	for name, c := range map[string]struct {
 		err  error
 		want string
@@ -171,6 +178,9 @@ func TestR8_OnlyAQuotaThatMakesRunsWaitAdmitsThem(t *testing.T) {
 		"another run, with an ordinary quota": {with(refuses).CheckNewRun(t.Context(), customer, newRun("acme/more", 100)), "would have 6 tasks"},
 		"a run that exceeds it by itself":     {with(waits).CheckNewRun(t.Context(), customer, large), "would reserve 1001 MiB"},
 		"a map that could outgrow it":         {with(waits).CheckQuota(t.Context(), customer, workers, false), "<nil>"},
+		"a service that nothing holds back":   {with(waits).CheckQuota(t.Context(), customer, twoGroups, false), "scaling.max"},
+		"money for all that the quota allows": {with(paidFor(3)).CheckNewRun(t.Context(), customer, newRun("acme/more", 100)), "<nil>"},
+		"money for less":                      {with(paidFor(5)).CheckNewRun(t.Context(), customer, newRun("acme/more", 100)), "add money"},
 		"a job that can't wait":               {with(waits).CheckQuota(t.Context(), customer, two, false), "would have 4 tasks"},
 	} {
 		if !strings.Contains(fmt.Sprint(c.err), c.want) {
@@ -234,6 +244,50 @@ func TestR8_ARunThatNoHostSuitsSaysSoAndHoldsNobodyUp(t *testing.T) {
 	r.isOld = true
 	if r.submit("rival/during-an-upgrade", 100) {
 		t.Error("a run is held that an older leader would never release")
+	}
+}
+
+func TestR8_ASweepStaysInTheQueueWhileItsHostIsDown(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	r.submit("rival/first", wholeHost)
+	r.awaitPlaced("rival/first")
+	r.submit("acme/before", wholeHost)
+	r.call("Node.UpdateStatus", object{"NodeID": nodeID(0), "Status": "down", "AuthToken": nodeID(0)})
+	r.releaseAll()
+	r.submit("acme/meanwhile", wholeHost)
+	for _, name := range []string{"acme/before", "acme/meanwhile"} {
+		if !runjudge.IsHeld(testkit.Must(r.read(name))) {
+			t.Errorf("%s has gone to Nomad, where it passes all others when the host returns", name)
+		}
+	}
+}
+
+// A customer can write such a job, which pays nothing during its delay.
+func TestR8_ADelayedRescheduleKeepsNoRoom(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	hostile := newRun("acme/hostile", wholeHost)
+	hostile.TaskGroups[0].ReschedulePolicy = &api.ReschedulePolicy{Attempts: new(1), Interval: new(48 * time.Hour), Delay: new(24 * time.Hour), DelayFunction: new("constant"), Unlimited: new(false)}
+	r.register(hostile, "mallory")
+	r.awaitPlaced("acme/hostile")
+	r.end("acme/hostile", 1, "")
+	id := nomad.JobID{Namespace: "acme", ID: "hostile"}
+	testkit.Until(t, nomadtest.Wait, "the delay", func() bool { return r.State.HasEvaluation(id, api.EvalStatusPending) && !r.State.IsScheduling(id) })
+	if r.submit("rival/small", 100) {
+		t.Error("a run waits beside an empty host")
+	}
+}
+
+func TestARunWithTooManyConstraintsIsRefused(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t, 1)
+	job := newRun("acme/many", 100)
+	for i := range 64 {
+		job.Constrain(api.NewConstraint("${node.class}", "!=", fmt.Sprint(i)))
+	}
+	if _, _, err := r.Submit(t.Context(), job, "ada", true); !strings.Contains(fmt.Sprint(err), "too many constraints") {
+		t.Errorf("got %v", err)
 	}
 }
 

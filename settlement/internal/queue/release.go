@@ -114,9 +114,6 @@ func (r *releaser) choose(ctx context.Context, isFinal bool) (*release, error) {
 		return nil, err
 	}
 	next := result.Next
-	if i := slices.IndexFunc(result.Turns, v.isHopeless); next == nil && i >= 0 {
-		next = result.Turns[i]
-	}
 	if next == nil {
 		return nil, nil
 	}

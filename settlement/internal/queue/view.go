@@ -83,7 +83,7 @@ func (q *Queue) stageInNomad(id nomad.JobID, spec *nomadstate.Spec) (_ turns.Sta
 		return turns.Replacing, q.State.HasEvaluation(id, api.EvalStatusBlocked)
 	case slices.ContainsFunc(q.State.AllocationsOfJob(id), isPlaced):
 		return 0, false
-	case q.State.HasEvaluation(id, api.EvalStatusPending):
+	case q.State.IsScheduling(id):
 		return turns.Scheduling, true
 	}
 	return turns.Resuming, q.State.HasEvaluation(id, api.EvalStatusBlocked)
@@ -173,8 +173,13 @@ func (q *Queue) outlook(node *nomad.Node) turns.Outlook {
 	return turns.Outlook{Lasting: lasting, OldestRun: oldest}
 }
 
-// isHopeless reports whether no host of the region could ever take a run, and no quota makes it wait. Such a run goes to Nomad,
-// where it takes nothing from others, and where its customer and the operator are told of it as of any job.
+// isHopeless reports whether no host of the region could take a new run. It goes to Nomad, where it takes nothing from others, and
+// where its customer and the operator are told of it as of any job. But the host may only be down, so the team's further runs wait here.
 func (v *view) isHopeless(turn *turns.Turn) bool {
-	return turn.Wait == turns.ForHost && !v.prospects[turn.Shape].MayReturn && v.teams[turn.Namespace].Quota == nil
+	for id := range v.waiting {
+		if id != turn.JobID && id.Namespace == turn.Namespace {
+			return false
+		}
+	}
+	return turn.Wait == turns.ForHost && !v.prospects[turn.Shape].MayReturn
 }

@@ -24,7 +24,7 @@ func (t *Tenants) CheckQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	return t.checkQuota(ctx, c, job, another, false)
 }
 
-// CheckNewRun is CheckQuota for a run that the queue is about to take. If the quota makes runs wait, it only has to allow this run by itself.
+// CheckNewRun is CheckQuota for a run that the queue is about to take. If the quota makes runs wait, its limits only have to allow this run by itself.
 func (t *Tenants) CheckNewRun(ctx context.Context, c ledger.Customer, job *api.Job) error {
 	return t.checkQuota(ctx, c, job, false, t.QuotaOf(c.Name).Waits)
 }
@@ -47,7 +47,7 @@ func (t *Tenants) checkQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 		return err
 	}
 	quota := t.QuotaOf(c.Name)
-	reserved, jobs, err := t.reservedByJob(ctx, c.Namespace, !quota.Waits)
+	reserved, jobs, err := t.reservedByJob(ctx, c.Namespace, !quota.Waits || waits)
 	if err != nil {
 		return err
 	}
@@ -69,8 +69,9 @@ func (t *Tenants) checkQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if jobs >= jobsMax {
 		return &admission.Refusal{Field: "job", Why: fmt.Sprintf("you have %d jobs that run or wait, which is the limit", jobs)}
 	}
+	isHeldBack := quota.Waits && nomadstate.WaitingOf(job) != nil // by MostOf
 	for _, group := range job.TaskGroups {
-		if s := group.Scaling; s != nil && s.Max != nil && *s.Max > quota.Tasks && !quota.Waits { // see MostOf
+		if s := group.Scaling; s != nil && s.Max != nil && *s.Max > quota.Tasks && !isHeldBack {
 			return &admission.Refusal{Field: "scaling.max", Why: fmt.Sprintf("your quota is %d tasks (got %d)", quota.Tasks, *s.Max)}
 		}
 	}
@@ -78,10 +79,13 @@ func (t *Tenants) checkQuota(ctx context.Context, c ledger.Customer, job *api.Jo
 	if err != nil {
 		return err
 	}
-	if waits {
-		others = admission.Room{}
+	after := others.Plus(demand)
+	if waits && quota.Allows(admission.Room{}, demand) { // the money must pay for as many runs as can run together
+		after = quota.Cut(after)
+	} else if waits {
+		after = demand
 	}
-	err = admission.CheckQuota(others.Plus(demand), quota, funds)
+	err = admission.CheckQuota(after, quota, funds)
 	return admission.ExplainUnusable(err, c.PayIn == ledger.JOULE, unusable)
 }
 
