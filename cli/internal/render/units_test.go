@@ -19,8 +19,8 @@ func TestNumbersCarryTheirUnits(t *testing.T) {
 		"applied_index", "sessions", "unread_blocks", "entry", "hosts", "prior", "grace", "fine_id", "report_fine_id", "status", "withdrawal_id", "leases", "open_leases", "gpus", "milli_cores", "quantity",
 		"slots", "slot", "held", "standbys", "ready", "active", "standby", "count", "closed", "epoch", "from_lease", "to_lease",
 		"uses", "used", "operators", "approvals_missing", "next_after_id", "code", "counts", "position", "requests_per_minute", "keys_version", "limited", "rank", "rivals", "all_hosts", "measured_gpus", "measured_hosts", "unreached_hosts", "cut_off_services", "farther_hosts", "free_cores", "free_gpus", "max_count", "room", "version",
-		"pool", "max_concurrency", "max_websockets", "websockets", "connections", "in_flight", "waiting", "requests", "repeats", "failures", "cancels", "cancelled_by", "reduces"} // quantity has its unit beside it
-	suffixes := []string{"_nusd", "_nj", "cents", "_ms", "_us", "_ppm", "_mib", "_mj", "_percent", "_bytes", "_seconds", "_mbit", "_gb_per_second", "nusd_per_hour", "_nusd_per_gib", "nusd_per_joule"}
+		"pool", "max_concurrency", "max_websockets", "websockets", "connections", "in_flight", "waiting", "requests", "repeats", "failures", "cancels", "cancelled_by", "reduces", "tasks", "waiting_runs"} // quantity has its unit beside it
+	suffixes := []string{"_nusd", "_nj", "cents", "_ms", "_us", "_ppm", "_mib", "_mhz", "_mj", "_percent", "_bytes", "_seconds", "_mbit", "_gb_per_second", "nusd_per_hour", "_nusd_per_gib", "nusd_per_joule"}
 	seen := map[protoreflect.FullName]bool{}
 	var check func(protoreflect.MessageDescriptor)
 	check = func(d protoreflect.MessageDescriptor) {
