@@ -273,10 +273,11 @@ func TestAFailingBucketFiresAnAlert(t *testing.T) {
 	d := &drill{servers: newServers(t, 1, 1)}
 	d.cfgs[0].Nomad, _ = fakeNomad(t)
 	d.addFailingBucket(&d.cfgs[0])
+	d.cfgs[0].Volumes.TotalGiB = new(0)
 	d.start(0)
 	d.wait(0)
-	d.eventually("the bucket's alert", func() error {
-		if shown := d.alerts(0); !slices.Contains(shown, "volumes_probe_failed") {
+	d.eventually("the bucket's alerts", func() error {
+		if shown := d.alerts(0); !slices.Contains(shown, "volumes_probe_failed") || !slices.Contains(shown, "volumes_near_limit") {
 			return fmt.Errorf("got the alerts %q", shown)
 		}
 		return nil

@@ -32,6 +32,7 @@ func (o *Overview) OperatorAlerts(ctx context.Context) (*joulev1.ListAlertsRespo
 	o.slowHostAlerts(&a)
 	o.machineAlerts(&a)
 	o.volumesProbeAlert(&a)
+	o.volumesLimitAlert(&a)
 	o.gatewayAlert(&a)
 	gateways := o.lostGatewayAlerts(&a)
 	if o.src.TenantAlerts != nil {

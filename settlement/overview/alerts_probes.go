@@ -42,6 +42,24 @@ func (o *Overview) volumesProbeAlert(a *alerts) {
 	}
 }
 
+// volumesLimitAlert comes before the limit is reached, because an upload is refused as soon as it doesn't fit.
+func (o *Overview) volumesLimitAlert(a *alerts) {
+	if o.src.VolumesUsage == nil {
+		return
+	}
+	used, limit := o.src.VolumesUsage()
+	if limit == nil || used < *limit-*limit/10 {
+		return
+	}
+	severity := warning
+	if used >= *limit-*limit/100 {
+		severity = critical
+	}
+	a.add("volumes_near_limit", severity, about("servers"),
+		fmt.Sprintf("Volumes use %.1f of the %.1f GiB that the bucket may hold. Beyond that, uploads and runs' saves are refused.", float64(used)/(1<<30), float64(*limit)/(1<<30)),
+		"Ask customers to remove volumes, or raise `volumes.total_gib` in each server.hcl if the store has room.")
+}
+
 func (o *Overview) gatewayStatuses() []*joulev1.GatewayStatus {
 	if o.src.GatewayStatuses == nil {
 		return nil

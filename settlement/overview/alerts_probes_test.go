@@ -33,6 +33,28 @@ func TestAFailingBucketIsAProblem(t *testing.T) {
 	}
 }
 
+func TestABucketNearItsLimitIsAProblem(t *testing.T) {
+	const gib = 1 << 30
+	for _, tt := range []struct {
+		used  uint64
+		limit *uint64
+		want  string
+	}{
+		{89 * gib, new(uint64(100 * gib)), "none"},
+		{90 * gib, new(uint64(100 * gib)), "WARNING"},
+		{99 * gib, new(uint64(100 * gib)), "CRITICAL"},
+		{2 * gib, new(uint64(gib)), "CRITICAL"},
+		{0, new(uint64(0)), "CRITICAL"},
+		{99 * gib, nil, "none"},
+	} {
+		w := newWorld(t)
+		w.o.src.VolumesUsage = func() (uint64, *uint64) { return tt.used, tt.limit }
+		if got := severityOf(must(w.o.OperatorAlerts(t.Context())), "volumes_near_limit"); got != tt.want {
+			t.Errorf("%d GiB: got %q, want %q", tt.used/gib, got, tt.want)
+		}
+	}
+}
+
 func TestGatewaysProbes(t *testing.T) {
 	w := newWorld(t)
 	w.now = w.now.Add(time.Hour)

@@ -85,6 +85,8 @@ type Sources struct {
 	NomadProbe   func() error            // may be nil
 	VolumesProbe func() error            // may be nil
 
+	VolumesUsage func() (used uint64, limit *uint64) // of the whole bucket; may be nil
+
 	Now      func() time.Time
 	Vitals   func() vitals.Report
 	Heard    func(host uint32) (silent time.Duration, ever bool)

@@ -26,7 +26,7 @@ func (s *Server) overviewSources() overview.Sources {
 		TaskLogs: s.cfg.TaskLogs, Vitals: s.cfg.Vitals, Heard: s.Heard, Gateways: s.followers.gateways.connected,
 		GatewayStatuses: func() []*joulev1.GatewayStatus { return s.followers.gateways.statuses(s.node, tokensEvery) },
 		TenantAlerts:    s.cfg.TenantAlerts, Stall: s.cfg.Stall, NomadProbe: s.cfg.NomadProbe, Market: s.cfg.Market, WarmImages: s.cfg.WarmImages,
-		VolumesProbe: s.cfg.Volumes.Health, CardKillers: s.cfg.CardKillers,
+		VolumesProbe: s.cfg.Volumes.Health, VolumesUsage: s.cfg.Volumes.Usage, CardKillers: s.cfg.CardKillers,
 		Now: func() time.Time { return s.now() }, PastJob: s.pastJob, EndedRuns: s.cfg.EndedRuns,
 		GroupOf: func(stored string) string {
 			_, group := jobOf("", stored)

@@ -44,6 +44,22 @@ func (t *tally) isFresh(owner string) bool {
 	return found && time.Since(at.(time.Time)) < tallyLife
 }
 
+// Usage returns the bytes of the catalogs that this server has lately read, and the bucket's limit, which is nil if there is none.
+// Only the leader reads them all. s is nil in a region without a bucket.
+func (s *Store) Usage() (used uint64, limit *uint64) {
+	if s == nil {
+		return 0, nil
+	}
+	s.tally.mu.Lock()
+	defer s.tally.mu.Unlock()
+	for owner, bytes := range s.tally.bytes {
+		if s.tally.isFresh(owner) {
+			used += bytes
+		}
+	}
+	return used, s.Total
+}
+
 // countAll reads the catalogs that the tally lacks. If its time runs out, the next call goes on.
 func (s *Store) countAll(ctx context.Context) error {
 	if s.Total == nil || s.tally.isFresh("") {

@@ -51,6 +51,24 @@ func TestV7_TheLimitCountsAllCustomers(t *testing.T) {
 	})
 }
 
+func TestTheLeaderKnowsTheBucketsUsage(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		w.put("large", files{"a": noise(1, 3*mib)})
+		w.restartWithTotal(4 * mib)
+		leading, resign := context.WithCancel(w.t.Context())
+		go w.Run(leading)
+		time.Sleep(time.Hour)
+		if used, limit := w.Usage(); used/mib != 3 || *limit != 4*mib {
+			w.t.Errorf("the leader counts %d of %d bytes, want 3 of 4 MiB", used, *limit)
+		}
+		resign()
+		time.Sleep(tallyLife)
+		if used, _ := w.Usage(); used != 0 {
+			w.t.Errorf("a former leader still counts %d bytes, which may have been removed since", used)
+		}
+	})
+}
+
 func TestCustomersWhoSaveAtOnceShareTheLimit(t *testing.T) {
 	inVirtualTime(t, func(w *world) {
 		w.restartWithTotal(7 * mib / 2)
