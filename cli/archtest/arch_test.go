@@ -233,7 +233,7 @@ var table = map[string]rule{
 	"driver/standby":   {pure: true, ours: []string{"settlement/wire"}},
 	"driver/oci": {ours: []string{"internal/linuxnames", "driver/unmount"}, theirs: []string{"github.com/containerd/go-runc", "github.com/moby/profiles/seccomp",
 		"github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
-	"driver/image": {ours: []string{"internal/taskconfig", "internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
+	"driver/image": {ours: []string{"internal/dirlock", "internal/taskconfig", "internal/lanaddr", "driver/internal/rangecache", "internal/model", "keepalive", "driver/diskuse", "driver/machine", "driver/nofollow", "driver/statefile", "driver/unmount", "settlement/textfile"}, theirs: []string{"github.com/google/go-containerregistry", "github.com/klauspost/compress", "golang.org/x/sys/unix"}},
 	"driver/shim": {
 		ours:   []string{"driver/cgroup", "driver/internal/tasklogs", "driver/machine", "driver/nofollow", "driver/procevent", "driver/oci", "driver/shared", "driver/statefile"},
 		theirs: []string{"golang.org/x/sys/unix", "github.com/containerd/go-runc"}},
@@ -246,7 +246,7 @@ var table = map[string]rule{
 			"driver/procevent", "driver/shim", "driver/tasknet", "driver/unmount"},
 		theirs: []string{"github.com/google/go-containerregistry/pkg/v1", "github.com/opencontainers/runtime-spec", "golang.org/x/sys/unix"}},
 	"driver/hostd": {
-		ours: append([]string{"internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/idlestop", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/gpuwatch", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
+		ours: append([]string{"internal/dirlock", "internal/taskconfig", "internal/lanaddr", "driver/batchinit", "driver/internal/idlestop", "driver/internal/tasklogs", "driver/internal/transfer", "internal/presigned", "driver/internal/gpuwatch", "driver/internal/prover", "driver/internal/throttle", "driver/internal/paycheck", "internal/pending", "keepalive", "driver/internal/nomadlink", "driver/internal/nomadguard", "driver/nofollow", "driver/telemetry", "driver/container", "driver/hostapi", "driver/cdi", "driver/diskuse", "driver/gpu", "driver/image", "driver/machine", "driver/meter", "driver/oci", "driver/owner", "driver/hostcall", "driver/release", "driver/shim",
 			"driver/spool", "driver/session", "driver/standby", "driver/statefile", "driver/traffic", "settlement/textfile", "settlement/tunnel", "settlement/wire"}, apis...),
 		theirs: []string{"google.golang.org/protobuf/proto", "github.com/hashicorp/hcl/v2", "golang.org/x/sys/unix", "golang.org/x/time/rate"}},
 	"driver/internal/rangecache": {},

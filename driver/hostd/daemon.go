@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/driver/internal/paycheck"
+	"github.com/joulecloud/joule/internal/dirlock"
 	"github.com/joulecloud/joule/internal/presigned"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 
@@ -155,7 +156,7 @@ func run(ctx context.Context, cfg Config, r runner, around surroundings, log *sl
 	if err != nil {
 		return err
 	}
-	defer held.Close()
+	defer func() { _ = dirlock.Release(held) }() // at worst, the lock ends with the process
 	if err := r.Open(log); err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/joulecloud/joule/driver/internal/rangecache"
 	"github.com/joulecloud/joule/driver/statefile"
 	"github.com/joulecloud/joule/driver/unmount"
+	"github.com/joulecloud/joule/internal/dirlock"
 )
 
 // The directories of a cache.
@@ -208,7 +209,7 @@ func (s *Store) Close() error {
 	}
 	s.watches.close()
 	s.gone.Wait()
-	return s.lock.Close()
+	return dirlock.Release(s.lock)
 }
 
 func (s *Store) path(elem ...string) string {

@@ -35,6 +35,12 @@ func Hold(dir string) (lock io.Closer, err error) {
 	return file, nil
 }
 
+// Release unlocks a file and closes it. Closing isn't enough in a process that starts others:
+// each child shares the lock from its fork until its exec, which takes a while on a busy machine.
+func Release(locked *os.File) error {
+	return errors.Join(syscall.Flock(int(locked.Fd()), syscall.LOCK_UN), locked.Close())
+}
+
 // Abandoned lists the directories in parent whose names begin with prefix, and which
 // a process of this user has held and holds no longer.
 func Abandoned(parent, prefix string) []string {
