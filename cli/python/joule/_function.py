@@ -16,13 +16,13 @@ from ._apps import App
 from ._calls import Call, in_thread
 from ._classes import has_only_attributes
 from ._deploy import deploy
-from ._flags import Value, check_names
+from ._flags import check_names
 from ._options import DeployOptions, MapOptions
 from ._origins import REMOTE_METHODS
 from ._output import warn
 from ._pool import Environment, Pool, Request, request_of
 from ._protocol import CONCURRENCY_VARIABLE
-from ._spawn import AttachedCall, FunctionCall, spawn, writes_volume
+from ._spawn import AttachedCall, CallOptions, FunctionCall, spawn, writes_volume
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -30,14 +30,6 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
-
-
-class CallOptions(MapOptions, total=False):
-    """Extra options for spawned calls, and for calls that write a volume."""
-
-    name: Value
-    label: Value
-    checkpoint_every: Value
 
 
 def function(

@@ -19,9 +19,9 @@ from ._cache import cache_dir
 from ._calls import Call
 from ._classes import loaded_classes
 from ._errors import JouleError, RemoteError
-from ._flags import flags, items_of, login_of, only
+from ._flags import Value, flags, items_of, login_of, only
 from ._globals import Variables
-from ._options import RunOptions, StopOptions, WaitOptions
+from ._options import MapOptions, RunOptions, StopOptions, WaitOptions
 from ._output import harmless, show
 from ._pool import Pool, Request
 from ._program import Command, Json
@@ -36,6 +36,14 @@ R = TypeVar("R")
 
 INLINE_BYTES_MAX = 2000  # of arguments in the command. Larger ones get a volume
 RESULT_BYTES_MAX = 1 << 30  # a host chooses its size
+
+
+class CallOptions(MapOptions, total=False):
+    """Extra options for spawned calls, and for calls that write a volume."""
+
+    name: Value
+    label: Value
+    checkpoint_every: Value
 
 
 class FunctionCall(Run, Generic[R]):

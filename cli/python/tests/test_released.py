@@ -106,7 +106,7 @@ def test_function(line: str) -> None:
 @for_each("keywords")
 def test_keywords(line: str) -> None:
     name, _, words = line.partition(": ")
-    current = getattr(_function if name == "CallOptions" else _options, name)
+    current = getattr(_spawn if name == "CallOptions" else _options, name)
     assert not current.__required_keys__
     types = get_type_hints(current, include_extras=True)
     assert _options.GlobalOptions.__annotations__.items() <= types.items()
