@@ -13,7 +13,7 @@ from typing import Any, get_type_hints
 import pytest
 
 import joule
-from joule import _errors, _flags, _function, _options
+from joule import _errors, _flags, _options, _spawn
 
 LISTS = [Path(__file__).with_name("released.txt")]
 if os.environ.get("PROMISED"):
