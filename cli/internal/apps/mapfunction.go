@@ -37,9 +37,15 @@ func servesCalls(in *frame.Invocation) bool {
 }
 
 // prepareFunction must run after the fingerprint is computed, since a map may resume with another concurrency.
-func (r *mapRun) prepareFunction(s *app.Spec, pool *mapper.Pool) {
+func (r *mapRun) prepareFunction(s *app.Spec, pool *mapper.Pool) error {
+	signer, err := mapper.NewSigner()
+	if err != nil {
+		return err
+	}
 	s.Env[jobspec.FunctionVariable] = strconv.Itoa(s.Concurrency)
-	pool.Noted = r.emitNote
+	s.Env[jobspec.FunctionSignerVariable] = signer.Public()
+	pool.Noted, pool.Signer = r.emitNote, signer
+	return nil
 }
 
 func (r *mapRun) emitNote(note []byte) {

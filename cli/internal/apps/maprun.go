@@ -60,7 +60,9 @@ func (r *mapRun) run(d *app.Deployment, s *app.Spec, pool mapper.Pool) (err erro
 	defer abort(nil)
 	r.d, s.Name, s.Namespace = d, d.Name, d.Customer.Namespace
 	if r.in.CLI.IsSet(functionFlag) {
-		r.prepareFunction(s, &pool)
+		if err := r.prepareFunction(s, &pool); err != nil {
+			return err
+		}
 		stopLog := r.followLog()
 		defer stopLog()
 	}

@@ -8,6 +8,8 @@ const (
 	FunctionFactsVariable = "JOULE_FUNCTION"
 	// FunctionPathVariable is the secret path at which an app takes the library's calls.
 	FunctionPathVariable = "JOULE_FUNCTION_PATH"
+	// FunctionSignerVariable has the public key by which a map's worker knows its customer's pickles.
+	FunctionSignerVariable = "JOULE_FUNCTION_SIGNER"
 	// FunctionSecondsVariable is the time limit of an app's calls.
 	FunctionSecondsVariable = "JOULE_FUNCTION_SECONDS"
 )

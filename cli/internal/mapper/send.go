@@ -43,6 +43,8 @@ type Pool struct {
 	Recorded func(host string, record json.RawMessage)
 	// Noted gets what a Python function prints during a call. It is nil for all other workers.
 	Noted func(note []byte)
+	// Signer signs a Python function's pickles. It is nil for workers that take none.
+	Signer *Signer
 	// Image goes into each record, unless it is "". See Map.Image.
 	Image string
 }
@@ -344,9 +346,15 @@ func (s *sender) bodyOf(in *input) []byte {
 }
 
 func (s *sender) request(ctx context.Context, in *input) (*http.Request, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address.String(), bytes.NewReader(s.bodyOf(in)))
+	body := s.bodyOf(in)
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, err
+	}
+	if s.Signer != nil {
+		if err := s.Signer.signPickle(req.Header, body); err != nil {
+			return nil, err
+		}
 	}
 	req.Host = s.host
 	req.Header.Set("Authorization", "Bearer "+s.Key)

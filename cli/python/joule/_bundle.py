@@ -13,16 +13,18 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from . import _logging
 from ._classes import is_definition, is_installed, key_of, result_classes, unwrap
-from ._globals import Variables
 from ._install import local_requirements
+from ._leaks import Variables, readable
+from ._module import Module
 from ._origins import progress_of, scope_of
 from ._output import warn
+from ._pickles import UNNAMED
 from ._program import call
 from ._protocol import GENERATED_MODULE, SETTINGS_FILE
 from ._settings import lost_settings
@@ -33,6 +35,7 @@ IGNORE_FILE = ".jouleignore"
 DATA_BYTES_MAX = 10 << 20
 PRIVATE = re.compile(r"secret|credential|passw|account|auth\b|tokens?\b|keys?\b|\.(env|pem|p12|log)$", re.IGNORECASE)
 TAKES_NAMES = re.compile(r"(join|joinpath|Path|open|Loader|getLogger)$")
+FILE_NAME = re.compile(r"\w[./]\w|\w/$")
 READS_VARIABLE = re.compile(r"""(?:environ\[|environ\.get\(|getenv\()\s*["'](\w+)""")
 OWN_VARIABLES = {"HOME", "PATH", "PWD", "TMPDIR", "HOSTNAME"}  # each machine has its own
 
@@ -45,7 +48,7 @@ class Bundle:
     def __init__(
         self,
         target: Any,
-        definitions: Iterable[Any],
+        definitions: Mapping[str, Any],
         project: Path | None,
         settings: Mapping[str, Any],
         variables: Variables,
@@ -60,11 +63,17 @@ class Bundle:
         self._data: dict[str, Path] = {}  # the packages' other files
         if project is not None:
             self._add_project(project)
-        writer = ModuleWriter(target, variables, settings["is_served"])
-        writer.define_all(definitions, "an argument")
+        writer = ModuleWriter(target, sorted(definitions.items()), variables, settings["is_served"])
         script = Path(getattr(sys.modules["__main__"], "__file__", "script.py")).absolute()
-        source = writer.text(self._place_of(script) or script.name)
+        own_file = f"__file__ = __file__.rpartition('/')[0] + {'/' + (self._place_of(script) or script.name)!r}"
+        self._made = Module(writer.statements).files(f"{GENERATED_MODULE}.py", [own_file] * writer.uses_own_file)
+        source = self._made[f"{GENERATED_MODULE}.py"].decode()
         self._add_imports(*read_code(source))
+        strings = {text for statement in writer.statements if statement.packed for text in statement.packed.strings}
+        self._add_imports(set(), set(filter(FILE_NAME.search, strings)))
+        for text in (key.partition(UNNAMED)[2] for key in writer.definitions):
+            self._add_imports(*read_code(text))
+            source += text
         self._add_imports({re.split(r"[.:]", key)[0] for key in writer.definitions}, set())
         self._add_data(settings["pip"], script.parent)
         self._refuse_secrets(source + json.dumps(settings), variables)
@@ -73,14 +82,14 @@ class Bundle:
         loggers = {value.name.partition(".")[0] for value in writer.bound.values() if isinstance(value, logging.Logger)}
         search_path = [Path(directory).absolute() for directory in sys.path] + sorted(self._roots)
         more = {
-            "name": target.__name__,
+            "name": writer.name,
             "path": list(dict.fromkeys(filter(None, map(self._place_of, search_path)))),
             "logging": _logging.describe({*loggers, *self._strings, *self._own_modules(), "__main__"}),
         }
-        self._texts = {f"{GENERATED_MODULE}.py": source, SETTINGS_FILE: json.dumps({**settings, **more})}
+        self._made[SETTINGS_FILE] = json.dumps({**settings, **more}).encode()
         if project is not None and (project / IGNORE_FILE).is_file():  # the upload applies it to imported modules
             needed = "".join(f"\n!/{own}" for own in ("joule", "joule/**", f"{GENERATED_MODULE}.py"))
-            self._texts[IGNORE_FILE] = read_text(project / IGNORE_FILE) + needed
+            self._made[IGNORE_FILE] = (read_text(project / IGNORE_FILE) + needed).encode()
         self._checks = writer.checks
         self._log_level = logging.root.level
         self._progress = progress_of(vars(sys.modules["__main__"]))
@@ -167,16 +176,14 @@ class Bundle:
         variables.refuse_secrets(source, "the function's code or settings")
         for name, path in self._files.items() if variables.secret else []:
             if path.stat().st_size <= DATA_BYTES_MAX:
-                variables.refuse_secrets(
-                    path.read_bytes().decode(errors="ignore").replace("\0", ""), f"the file {name}"
-                )
+                variables.refuse_secrets(readable(path.read_bytes()), f"the file {name}")
 
     def _own_modules(self) -> set[str]:
         return {name for name in self._imported - {"joule", "__main__"} if own_locations(name)}
 
     def _warn(self, writer: ModuleWriter, variables: Variables) -> None:
         sent = {key_of(unwrap(value)).replace(":", ".") for value in writer.bound.values() if is_definition(value)}
-        sent |= self._imported - {"joule", "__main__", "sys"}
+        sent |= self._imported - {"joule", "__main__", "sys", *self._own_modules()}
         lost = set(lost_settings(scope_of(vars(sys.modules["__main__"])), sent, writer.bound))
         read = {text[1:] for text in lost | self._strings if text.startswith("$")}
         if settings := sorted(text for text in lost if not text.startswith("$")):
@@ -188,14 +195,16 @@ class Bundle:
 
     def fingerprint(self) -> str:
         digests = {name: digest_of(path, version_of(path)) for name, path in self._files.items()}
-        return hashlib.sha256(json.dumps([digests, self._texts], sort_keys=True).encode()).hexdigest()[:24]
+        digests |= {name: hashlib.sha256(data).hexdigest() for name, data in self._made.items()}
+        return hashlib.sha256(json.dumps(digests, sort_keys=True).encode()).hexdigest()[:24]
 
     def write(self, directory: Path) -> None:
         for name, path in self._files.items():
-            if name not in self._texts:  # writing to a link would change the user's file
+            if name not in self._made:  # writing to a link would change the user's file
                 link_or_copy(path.resolve(), directory / name)
-        for name, text in self._texts.items():
-            (directory / name).write_text(text, encoding="utf-8")
+        for name, data in self._made.items():
+            (directory / name).parent.mkdir(exist_ok=True)
+            (directory / name).write_bytes(data)
 
 
 def some_of(names: list[str]) -> str:
@@ -270,10 +279,8 @@ def read_code(source: str | bytes) -> tuple[set[str], set[str]]:
             case ast.Call(function, [ast.Constant(str(module)) | ast.JoinedStr([ast.Constant(str(module)), *_]), *_]):
                 if ast.unparse(function).endswith(("import_module", "__import__")):
                     modules.add(module)
-            case ast.Constant(str(text)) if len(text) < 250:
-                strings.update(
-                    part for part in text.split('"') if re.search(r"\w[./]\w|\w/$", part)
-                )  # a global's value is JSON
+            case ast.Constant(str(text)) if len(text) < 250 and FILE_NAME.search(text):
+                strings.add(text)
     return {module.partition(".")[0] for module in modules} - {""}, strings
 
 

@@ -6,6 +6,7 @@ import enum
 import functools
 import inspect
 import operator
+import os
 import re
 import sys
 import sysconfig
@@ -13,6 +14,11 @@ import types
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
+
+from ._output import warn
+
+# From Python 3.14 on, an annotation may name what isn't defined. 3 is annotationlib.Format.FORWARDREF.
+LAZY: dict[str, Any] = {"annotation_format": 3} if sys.version_info >= (3, 14) else {}
 
 
 @functools.cache
@@ -28,6 +34,10 @@ def is_own(module: object) -> bool:
         return False
     file = getattr(sys.modules.get(module), "__dict__", {}).get("__file__")
     return module == "__main__" or (isinstance(file, str) and not is_installed(file))
+
+
+def own_modules() -> list[types.ModuleType]:
+    return [module for name, module in list(sys.modules.items()) if is_own(name)]
 
 
 def is_importable(definition: Any) -> bool:
@@ -54,7 +64,23 @@ def key_of(definition: Any) -> str:
     """Name a class or function in the same way here and on a worker."""
     if is_importable(definition):
         return f"{definition.__module__}:{definition.__qualname__}"
+    newest = getattr(sys.modules["__main__"], definition.__qualname__, definition)
+    if inspect.isclass(newest) and newest is not definition and is_own(newest.__module__):
+        warn(f"{definition.__name__} was defined again, and workers have only one version: create its objects anew")
     return "__main__:" + str(definition.__qualname__).rpartition("<locals>.")[2]
+
+
+def public_module_of(value: object) -> str | None:
+    """Return the outermost module that has a value under its name. Inner ones change between versions."""
+    name = getattr(value, "__name__", None)
+    home = getattr(value, "__module__", None) or type(getattr(value, "__self__", value)).__module__
+    if not isinstance(name, str) or home == "__main__":
+        return None
+    parts = home.split(".")
+    for module in [parts[0].lstrip("_"), *(".".join(parts[: i + 1]) for i in range(len(parts)))]:
+        if getattr(sys.modules.get(module), name, None) is value:
+            return "os.path" if module == os.path.__name__ else module
+    return None
 
 
 def is_model(kind: type) -> bool:
@@ -95,7 +121,7 @@ def closure_of(function: Any) -> dict[str, Any]:
 
 def result_classes(roots: Iterable[object]) -> dict[str, type]:
     """Return the records and exceptions that some functions name, and the classes of their return annotations."""
-    modules = [vars(module) for name, module in list(sys.modules.items()) if is_own(name)]
+    modules = list(map(vars, own_modules()))
     reached: dict[int, Any] = {}
     returned: set[str] = set()
     waiting = list(roots)
@@ -125,7 +151,7 @@ def result_classes(roots: Iterable[object]) -> dict[str, type]:
 
 def loaded_classes(keys: Iterable[str]) -> dict[str, type]:
     """Find classes by key_of, without importing anything. Another program's script may be a module here."""
-    own = [module for name, module in list(sys.modules.items()) if is_own(name)]
+    own = own_modules()
     found: dict[str, type] = {}
     for key in keys:
         home, _, name = key.partition(":")
@@ -138,10 +164,13 @@ def loaded_classes(keys: Iterable[str]) -> dict[str, type]:
 
 
 def annotations_of(definition: Any) -> dict[str, object]:
-    try:
-        return inspect.get_annotations(definition)
-    except NameError:  # from Python 3.14 on, they are evaluated only now
-        return {}
+    options: dict[str, Any] = {"format": LAZY["annotation_format"]} if LAZY else {}
+    return inspect.get_annotations(definition, **options)
+
+
+def signature_of(function: Any, follows_wrappers: bool = True) -> inspect.Signature:
+    """A wrapper may supply some of the arguments, so its own signature says what a caller must give."""
+    return inspect.signature(function, follow_wrapped=follows_wrappers or not hasattr(function, "__code__"), **LAZY)
 
 
 def names_in(code: types.CodeType) -> Iterator[str]:

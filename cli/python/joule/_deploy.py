@@ -15,18 +15,19 @@ from ._classes import loaded_classes
 from ._flags import check_names, describe_login, login_of, only
 from ._options import DeployOptions, StopOptions
 from ._output import show, warn
-from ._pool import Pool, Request, close_all, request_of
+from ._pool import Pool, Request, close_all, json_request
 from ._program import Json
 from ._protocol import command_for
 from ._results import Classes
 from ._session import Session
 from ._spawn import retries_of, writes_volume
+from ._values import Encoder
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 
-def deploy(pool: Pool, method: str, yields: bool, warm_up: Request, given: Mapping[str, object]) -> App:
+def deploy(pool: Pool, facts: Json, warm_up: Request, given: Mapping[str, object]) -> App:
     check_names(given, DeployOptions)
     for name in given.keys() & {"command", "port", "health", "worker"}:
         raise TypeError(f"{name}: a function sets it by itself")
@@ -40,12 +41,11 @@ def deploy(pool: Pool, method: str, yields: bool, warm_up: Request, given: Mappi
     if writes_volume(options):
         raise ValueError(f"volume: an app can only read a volume, so add :ro (got {options['volume']!r:.100})")
     bundle = pool.bundle(options, warm_up.definitions, is_served=not is_scheduled, warm_up=warm_up.line)
-    facts: Json
     if is_scheduled:
+        defaults: Json = {"command": shlex.join([*command_for("_once"), json.dumps([[], {}, facts["method"]])])}
         facts = {"is_scheduled": True, "retries": retries_of(options)}
-        defaults: Json = {"command": shlex.join([*command_for("_once"), request_of([], {}, method).line])}
     else:
-        facts = {"classes": sorted(bundle.classes), "method": method, "yields": yields}
+        facts = {"classes": sorted(bundle.classes), **facts}
         defaults = {"command": shlex.join(command_for("_endpoint")), "require_key": True, **pool.serving_defaults()}
         if not warm_up.line:
             warn("without warm_up=, tasks don't call the function before they serve, so they can miss a broken model")
@@ -65,13 +65,17 @@ class DeployedFunction:
 
     def remote(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the function. If its host is lost, the call is repeated on another."""
-        call = Call(self._tasks, request_of(args, kwargs))
+        call = Call(self._tasks, self._request(args, kwargs))
         return call if self._tasks.yields() else call.result()
 
     async def remote_async(self, /, *args: Any, **kwargs: Any) -> Any:
         """Like remote(), but the event loop goes on meanwhile. Cancelling it ends the call."""
-        call = Call(self._tasks, request_of(args, kwargs))
+        call = Call(self._tasks, self._request(args, kwargs))
         return await in_thread(lambda: call if self._tasks.yields() else call.result(), call.close)
+
+    def _request(self, args: Any, kwargs: dict[str, Any]) -> Request:
+        """An app takes no pickles, since it can't tell its customer from others who have a key."""
+        return json_request([list(args), kwargs], Encoder(), self._tasks.keeps_tuples)
 
 
 class Tasks:
@@ -83,6 +87,7 @@ class Tasks:
         self._lock = threading.Lock()
         self._session: Session | None = None
         self._classes: Classes = {}
+        self.keeps_tuples = False
         self._sessions: weakref.WeakSet[Session] = weakref.WeakSet()
         weakref.finalize(self, close_all, self._sessions)  # also when Python exits
 
@@ -92,6 +97,7 @@ class Tasks:
                 self._session = Session([self._name], self._options, "lookup")
                 self._session.reserve()
                 self._sessions.add(self._session)
+            self.keeps_tuples = self._session.facts().get("tuples", False)
             keys = self._session.facts()["classes"]
             if request and list(self._classes) != keys:  # the program may have imported them since the last call
                 self._classes = loaded_classes(keys)

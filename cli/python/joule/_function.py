@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overlo
 
 from ._apps import App
 from ._calls import Call, in_thread
-from ._classes import has_only_attributes
+from ._classes import annotations_of, has_only_attributes, signature_of
 from ._deploy import deploy
 from ._flags import check_names
 from ._options import DeployOptions, MapOptions
 from ._origins import REMOTE_METHODS
 from ._output import warn
+from ._plain import keeps_tuples
 from ._pool import Environment, Pool, Request, request_of
 from ._protocol import CONCURRENCY_VARIABLE
 from ._spawn import AttachedCall, CallOptions, FunctionCall, spawn, writes_volume
@@ -101,7 +102,7 @@ class Function(Generic[P, R]):
         self._local = local
         self._pool = pool
         self._method = method
-        self._signature = inspect.signature(local)
+        self._signature = signature_of(local, follows_wrappers=False)
         inner = vars(local)["__wrapped__"] if method else local  # a decorator may collect the items
         self._yields = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
 
@@ -126,14 +127,14 @@ class Function(Generic[P, R]):
         self._signature.bind(*args, **kwargs)
         self._check_result_type()
         if writes_volume(self._pool.environment.options):
-            return AttachedCall(self._pool, request_of(args, kwargs, self._method))
-        return Call(self._pool, request_of(args, kwargs, self._method, self._yields))
+            return AttachedCall(self._pool, request_of(args, kwargs, self._method, function=self._local))
+        return Call(self._pool, request_of(args, kwargs, self._method, self._yields, function=self._local))
 
     def spawn(self, /, *args: P.args, **kwargs: P.kwargs) -> FunctionCall[R]:
         """Start the call as a detached run, which goes on after Python has ended. joule.call(name) finds it again."""
         self._signature.bind(*args, **kwargs)
         self._check_result_type()
-        return spawn(self._pool, request_of(args, kwargs, self._method))
+        return spawn(self._pool, request_of(args, kwargs, self._method, function=self._local))
 
     def deploy(
         self, app: str | None = None, /, *, warm_up: Mapping[str, Any] | None = None, **options: Unpack[DeployOptions]
@@ -150,7 +151,8 @@ class Function(Generic[P, R]):
         elif warm_up is not None:
             request = self._warm_up_request(warm_up)
         usual = self._local.__name__.strip("_").replace("_", "-").lower()
-        return deploy(self._pool, self._method, self._yields, request, {"name": app or usual, **options})
+        facts = {"method": self._method, "yields": self._yields, "tuples": keeps_tuples(self._local, in_result=False)}
+        return deploy(self._pool, facts, request, {"name": app or usual, **options})
 
     def _warm_up_request(self, arguments: Mapping[str, Any]) -> Request:
         if not isinstance(arguments, Mapping):
@@ -162,7 +164,7 @@ class Function(Generic[P, R]):
             self._signature.bind(*args, **kwargs)
         except TypeError as error:
             raise TypeError(f"warm_up: {error}") from None
-        return request_of(args, kwargs)
+        return request_of(args, kwargs, function=self._local)
 
     def with_options(self, **options: Unpack[CallOptions]) -> Function[P, R]:
         """Return the function with these options in place of the decorator's."""
@@ -171,7 +173,7 @@ class Function(Generic[P, R]):
 
     def _check_result_type(self) -> None:
         """Refuse to train a model that couldn't come back."""
-        kind = self._signature.return_annotation
+        kind = annotations_of(self._local).get("return")
         if inspect.isclass(kind) and hasattr(kind, "state_dict") and not has_only_attributes(kind):
             raise TypeError(f"a result of type {kind.__name__} can't be sent: return its state_dict()")
 
@@ -212,7 +214,7 @@ class Function(Generic[P, R]):
         merged = {**self._pool.environment.options, **options}
         if merged.get("check") and (stream or not ordered):
             raise ValueError("stream, ordered=False: a check can take results back, so leave out check=")
-        requests = (request_of(self._signature.bind(*row).args, {}, self._method) for row in rows)
+        requests = (request_of(self._signature.bind(*row).args, {}, self._method, function=self._local) for row in rows)
         started = self._pool.map(requests, merged, return_exceptions)
         return started.stream(ordered) if stream or not ordered else started.results()
 
@@ -233,8 +235,8 @@ class Class:
         self._pools: dict[str, Pool] = {}
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Instance:
-        inspect.signature(self._local).bind(*args, **kwargs)
-        constructor = request_of(args, kwargs)
+        signature_of(self._local).bind(*args, **kwargs)
+        constructor = request_of(args, kwargs, function=inspect.getattr_static(self._local, "__init__"))
         pool = self._pools.setdefault(constructor.line, Pool(self._local, self._environment, constructor))
         return Instance(self._local, functools.cache(lambda: self._local(*args, **kwargs)), pool)
 
@@ -277,5 +279,5 @@ class Instance:
         def call(*args: Any, **kwargs: Any) -> Any:
             return getattr(self._local(), name)(*args, **kwargs)
 
-        call.__signature__ = inspect.signature(bound)  # type: ignore[attr-defined]
+        call.__signature__ = signature_of(bound, follows_wrappers=False)  # type: ignore[attr-defined]
         return Function(call, self._pool, name)

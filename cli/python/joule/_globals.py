@@ -1,257 +1,302 @@
-"""Decides whether a script's global travels as its value, or as the statements that compute it."""
+"""Decides whether a global or an attribute travels as its value, or is computed on the worker."""
 
 import ast
-import base64
 import contextlib
-import functools
+import inspect
 import io
-import json
 import marshal
+import math
 import os
 import re
+import sys
 import types
-import urllib.parse
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 from ._classes import is_definition, unwrap
-from ._errors import InvalidError
-from ._flags import items_of
-from ._origins import ANY_VARIABLE, MODEL_METHODS, Origin, Scope, loaded_names, local_names
-from ._values import Encoder
+from ._leaks import Variables, has_credential, has_whole, readable, refusal
+from ._origins import (
+    ANY_VARIABLE,
+    MODEL_METHODS,
+    Definition,
+    Origin,
+    Scope,
+    loaded_names,
+    local_names,
+    scope_around,
+    scope_of,
+)
+from ._pickles import ATOMS, Packed, name_of
+from ._values import encode
 
-COMPUTE = "_joule_compute"
-# A shorter value, such as "postgres", may be in code or arguments by chance.
-SECRET_LENGTH_MIN = 10
-WHOLE_SECRET_LENGTH_MIN = 6  # for a string that is nothing but the value
-SECRET_PART_LENGTH = 4  # for a value that is derived from the secret
+PIECE_LENGTH_MIN = 6  # of a string that is nothing but a secret, or that was cut from one
 SEARCHED_BYTES_MAX = 100_000  # a larger global is searched only for whole secrets, unless it is derived from one
-TOKEN_LENGTH_MIN = 16  # of a word within a secret
-NAME = re.compile(r"[a-z]+([-_]([a-z]+|\d+))+")  # such as a database's
+AVOIDABLE_BYTES_MAX = 256 << 20  # of a value that a worker could make by itself, such as a downloaded model
 PLACE = re.compile(r".*(cwd|__file__|abspath|realpath|resolve|absolute)")
-
-
-class Variables:
-    """The environment variables that workers get through env= and secret=."""
-
-    def __init__(self, options: Mapping[str, object]):
-        secrets = [str(item).split("=") for item in items_of("secret", options.get("secret"))]
-        others = [str(item).split("=") for item in items_of("env", options.get("env"))]
-        self.given = {parts[0] for parts in secrets + others}
-        self.secret = {name for parts in secrets for name in parts if os.environ.get(name)}
-        """The names in secret= that have a value on this machine."""
-
-    def only_here(self, names: set[str]) -> set[str]:
-        return {name for name in names - self.given if name in os.environ or name == ANY_VARIABLE}
-
-    def refuse_secrets(self, text: str, place: str, length_min: int = SECRET_LENGTH_MIN, is_data: bool = False) -> None:
-        for name in sorted(self.secret):
-            value = os.environ[name].strip()
-            forms = forms_of(value) if len(value) >= length_min else []
-            if len(value) >= WHOLE_SECRET_LENGTH_MIN and is_data:
-                forms.append(json.dumps(value))
-            if any(form in text for form in forms):
-                raise refusal(f"{place} contains", name)
-
-
-def forms_of(secret: str) -> list[str]:
-    """Return how a value looks in text, in JSON, in hex, and in base64 at each of the three offsets."""
-    forms = [secret, json.dumps(secret)[1:-1]]
-    for offset in range(3) if len(secret) >= SECRET_LENGTH_MIN else []:
-        data = os.fsencode(secret)[offset:]
-        forms.append(base64.b64encode(data[: len(data) // 3 * 3]).decode())
-    return forms + ([os.fsencode(secret).hex()] if len(secret) >= SECRET_LENGTH_MIN else [])
-
-
-def could_hold(text: str | None, secret: str) -> bool:
-    """Report whether a value has a part of a secret, or a word long enough to be all of it in some encoding."""
-    if text in ("true", "false"):
-        return False
-    if text is None or longest_word(text) >= longest_word(secret):
-        return True
-    return has_part(text, secret, SECRET_PART_LENGTH)
-
-
-def has_credential(text: str, secret: str) -> bool:
-    """Report whether a value has a secret's token or password. A URL's host and path may be in any configuration."""
-    words = re.findall(r"[\w+-]+", re.sub(r"(://(?:[^/@]*@)?)[\w.:-]*", r"\1", secret))  # without the host
-    wanted = [(word, TOKEN_LENGTH_MIN) for word in words if len(word) >= TOKEN_LENGTH_MIN and not NAME.fullmatch(word)]
-    wanted += [(value, SECRET_LENGTH_MIN) for value in re.findall(r"(?i)(?:password|pwd|key|token)=([^&;\s]+)", secret)]
-    for password in re.findall(r"://[^:/@]*(:[^@]+@)", secret):  # a short one counts only with its delimiters
-        wanted.append((password, min(len(password), SECRET_LENGTH_MIN)))
-    if "://" not in secret:
-        wanted.append((secret, max(len(secret) // 2, SECRET_LENGTH_MIN)))
-    return any(has_part(text, piece, size) for piece, size in wanted)
-
-
-def has_part(text: str, secret: str, size: int) -> bool:
-    """Report whether a value's JSON has `size` characters of a secret, in one of the usual encodings."""
-    parts = {form[start : start + size] for form in [secret, *decoded(secret)] for start in range(len(form) - size + 1)}
-    meanings = " ".join(decoded(text))
-    shown = text + json.dumps([meanings, *decoded(meanings)])  # bytes travel in base64
-    return any(json.dumps(part)[1:-1] in shown for part in parts)
-
-
-@functools.lru_cache(maxsize=4)
-def decoded(text: str) -> list[str]:
-    """Return what the words of a text mean in base64, in hex and in a URL."""
-    meanings = [urllib.parse.unquote(text)]
-    words = re.findall(r"[\w+/-]{4,}", text)
-    for word in (whole[start:] for whole in words for start in range(4)):  # it may have a prefix
-        with contextlib.suppress(ValueError):
-            meanings.append(base64.urlsafe_b64decode(word + "A" * (-len(word) % 4)).decode(errors="ignore"))
-    for digits in re.findall(r"[0-9a-fA-F]{4,}", text):
-        for word in (digits, digits[1:]):
-            meanings.append(bytes.fromhex(word + "0" * (len(word) % 2)).decode(errors="ignore"))
-    return [meaning.rstrip("\0") for meaning in meanings]
-
-
-def longest_word(text: str) -> int:
-    return max(map(len, re.split(r'[\s"]', text)))
-
-
-def has_no_state(value: object) -> bool:
-    """Report whether a value is a function, a class, a type alias or a lock."""
-    is_alias = isinstance(value, types.GenericAlias | types.UnionType)
-    return is_alias or is_definition(unwrap(value)) or type(value).__module__ in ("typing", "_thread")
-
-
-def refusal(subject: str, name: str) -> InvalidError:
-    hint = f"read os.environ[{name!r}] within the function, and pass other data as arguments"
-    return InvalidError(f"{subject} this machine's {name}, which secret= keeps here", "invalid", [hint])
+PRIVATE = re.compile(r"KEY|TOKEN|SECRET|PASSW|CREDENTIAL")
+SAME_NUMBERS = "so with a seed, all workers draw the same numbers: pass each call a seed of its own"
 
 
 @dataclass
 class Recipe:
     """The statements that made a value, as the source of a function."""
 
+    FUNCTION = "_joule_compute"
     source: str
     scope: Scope
     is_required: bool
     """Whether the value itself can't or must not be sent."""
+    warning: str = ""
 
 
-def text_of(value: object, encoder: Encoder | None = None) -> str | None:
-    try:
-        return json.dumps((encoder or Encoder()).encode(value, keep_tuples=True))
-    except (TypeError, RecursionError):
-        return None
+def has_no_state(value: object) -> bool:
+    """Report whether a value is a function, a class, a type alias, a lock or a sentinel."""
+    is_marker = type(value) is object or isinstance(value, types.GenericAlias | types.UnionType)
+    return is_marker or is_definition(unwrap(value)) or type(value).__module__ in ("typing", "_thread")
 
 
-def watch_content(value: Any) -> Callable[[], bool]:
-    """Return a function that reports whether a value is unchanged. marshal is much faster, for built-in types."""
+def is_empty(value: object) -> bool:
+    return value is None or (type(value) in (dict, list) and not value)
 
-    def dump() -> bytes | str | None:
-        try:
-            return marshal.dumps(value, 2)
-        except ValueError:
-            return text_of(value)
+
+def watch_content(packed: Packed) -> Callable[[], bool]:
+    """Return a function that reports whether a value is unchanged. marshal is much faster, but not with cycles."""
+    value, by_value, is_tree = packed.value, packed.by_value, not packed.has_repeats
+    if all(type(item) in ATOMS for item in value.values()):
+        return lambda: True
+
+    def dump() -> bytes:
+        with contextlib.suppress(ValueError):
+            if is_tree:
+                return marshal.dumps(value, 2)
+        with contextlib.suppress(TypeError):
+            return Packed(value, by_value).data
+        return b""
 
     before = dump()
     return lambda: dump() == before
 
 
 class Global:
-    def __init__(self, name: str, value: object, scope: Scope, variables: Variables):
-        self.name = name
+    """A global of a script or notebook. With `by_value`, it is a function whose definition doesn't run again."""
+
+    def __init__(self, name: str, value: Any, scope: Scope, variables: Variables, by_value: bool = False):
+        self.name = self.label = name
         self.value = value
         self._scope = scope
         self._variables = variables
-        self.origin = scope.trace(name, Origin())
-        self.encoder = Encoder()
-        self.text = text_of(value, self.encoder)
-        """The value as JSON, or None if it can't be sent."""
+        self._home, self._name_at_home = scope.home_of(name)
+        self._setters = self._home.setters(self._name_at_home)
+        self.origin = Origin() if by_value else scope.trace(name, Origin())
+        self.packed: Packed | None = None
+        self._pack(AVOIDABLE_BYTES_MAX if self.can_be_made_anew() else math.inf, [value] if by_value else [])
+        if self.packed and f"__main__:{name}" in self.packed.definitions and name_of(value) and not by_value:
+            self.packed = None  # its pickle would be nothing but its name
+
+    def _pack(self, limit: float, by_value: list[Any]) -> None:
+        self.packed, self.why_not = None, "it has no source"
+        try:
+            self.packed = Packed({self.label: self.value}, by_value, limit)
+        except TypeError as error:
+            self.why_not = str(error)
 
     def recipe(self) -> Recipe | None:
-        """Return how the worker computes the value, or None if it doesn't."""
-        home, name = self._scope.home_of(self.name)
-        setters = home.setters(name)
-        body = ast.Module([*setters, ast.Return(ast.Name(name))], [])
-        function: ast.FunctionDef = ast.parse(f"def {COMPUTE}(): pass").body[0]  # type: ignore[assignment]
-        function.body = body.body
-        source = ast.unparse(function)
-        is_repeatable = bool(setters) and not home.changers(name) and home.namespace.get(name, self) is self.value
-        is_repeatable = is_repeatable and not self._variables.only_here(home.variables_in(body))
-        read = self.origin.variables | (self.origin.strings if ANY_VARIABLE in self.origin.variables else set())
-        secrets = read & self._variables.secret if self.text not in ("null", "{}", "[]") else set()
-        is_derived = self.origin.probes or self.origin.variables
-        is_wanted = secrets or (is_derived and not self._variables.only_here(self.origin.variables))
+        """Return how the worker computes the value, or None if it gets the value."""
+        secrets = set() if is_empty(self.value) else self._secrets_read()
+        is_derived = bool(self.origin.probes or self.origin.variables)
+        is_wanted = is_derived and not self._variables.only_here(self.origin.variables)
         if any(probe.endswith("cpu_count") for probe in self.origin.probes):  # the script may split its work by it
-            is_wanted = is_wanted and not self._is_used_here(home, name)
-        if any(map(PLACE.fullmatch, self.origin.probes)) and not re.search(r"[/\\]", self.text or ""):
-            is_wanted = bool(secrets)  # it is no path, but perhaps an experiment that is named after its directory
-        if home is not self._scope and "__file__" in self.origin.probes and not secrets:  # only its module knows it
-            source = f"def {COMPUTE}():\n    from {home.namespace['__name__']} import {name}\n    return {name}"
-        if is_repeatable and is_wanted and self.text and home.is_pure(setters) and self._gives_value(source, home):
-            return Recipe(source, home, is_required=bool(secrets))
-        if is_repeatable and self.text is None and self._can_be_made_anew(setters, home, name):
-            return Recipe(source, home, is_required=True)
-        if secrets and any(could_hold(self.text, os.environ[secret]) for secret in secrets):
-            raise refusal(f"{self.name} is derived from", min(secrets))
-        self._refuse_stored_secrets()
+            is_wanted = is_wanted and not self._is_used_here()
+        if any(map(PLACE.fullmatch, self.origin.probes)) and self._is_data():
+            is_wanted = is_wanted and bool(re.search(r"[/\\]", str(self.value)))  # or it is named after its directory
+        if self._is_repeatable() and (secrets or is_wanted) and self._is_unchanged():
+            return Recipe(self._source(), self._home, is_required=bool(secrets))
+        packed = self.packed
+        is_local = not packed or packed.has_generator or self._variables_within()
+        if not (is_local or (is_derived and not self._is_data())) or not self.can_be_made_anew():
+            return None
+        warning = f"each worker creates its own {self.name} by the same assignment"
+        warning += f", {SAME_NUMBERS}" if packed and packed.has_generator else ""
+        return Recipe(self._source(), self._home, True, "" if has_no_state(self.value) else warning)
+
+    def remake(self) -> Recipe | None:
+        """Return what a worker can do if its packages have other versions than the value's."""
+        return Recipe(self._source(), self._home, is_required=False) if self.can_be_made_anew() else None
+
+    def _source(self) -> str:
+        name, module = self._name_at_home, self._home.namespace.get("__name__")
+        function: Any = ast.parse(f"def {Recipe.FUNCTION}(): from {module} import {name}; return {name}").body[0]
+        if self._home is self._scope or "__file__" not in self.origin.probes:  # only its module knows that
+            function.body[:1] = self._setters
+        return ast.unparse(function)
+
+    def _is_data(self) -> bool:
+        """Report whether a value has no objects, which could hold a device, a connection or a key."""
+        return bool(self.packed and not self.packed.versions)
+
+    def _is_repeatable(self) -> bool:
+        home, name = self._home, self._name_at_home
+        is_same = bool(self._setters) and not home.changers(name) and home.namespace.get(name, self) is self.value
+        return is_same and not self._variables.only_here(home.variables_in(ast.Module(self._setters, [])))
+
+    def _is_unchanged(self) -> bool | None:
+        """Report whether the statements give the current value here, or None if they can't be tried."""
+        namespace = dict(self._home.namespace)
+        with contextlib.suppress(Exception), contextlib.redirect_stdout(io.StringIO()):
+            if self._setters and self._home.is_pure(self._setters):
+                exec(self._source(), namespace)
+                return bool(encode(namespace[Recipe.FUNCTION]()) == encode(self.value))
         return None
 
-    def _refuse_stored_secrets(self) -> None:
-        """Code that reads a secret may have changed the value unseen, as through a parameter or another name."""
-        if not self.text or len(self.text) > SEARCHED_BYTES_MAX or isinstance(self.value, str | bytes):
-            return
-        read = self._scope.variables_read() if self._variables.secret else set()
-        for name in sorted(self._variables.secret if ANY_VARIABLE in read else self._variables.secret & read):
-            if has_credential(self.text, os.environ[name]):
-                raise refusal(f"{self.name} contains a part of", name)
-
-    def _gives_value(self, source: str, home: Scope) -> bool:
-        """Report whether a recipe gives the current value here. If not, something else has changed the value."""
-        namespace = dict(home.namespace)
-        with contextlib.suppress(Exception), contextlib.redirect_stdout(io.StringIO()):
-            exec(source, namespace)
-            return text_of(namespace[COMPUTE]()) == self.text
-        return False
-
-    def _can_be_made_anew(self, setters: list[ast.stmt], home: Scope, name: str) -> bool:
-        """Report whether one assignment made an object, such as a client or a lock, and no code here has used it."""
-        match setters:
-            case [ast.ImportFrom(level=0)]:  # such as a package's logger
-                return True
-            case [ast.Assign([ast.Name()]) | ast.AnnAssign(), *rest] if all(map(prepares_a_model, rest)):
-                statement = setters[0]
-            case _:
-                return False
-        if re.search(
-            r"\b(open|input|getpass|parse_\w*args|remote|map)\(|\b(await|joule|argv)\b", ast.unparse(statement)
+    def can_be_made_anew(self) -> bool:
+        """Report whether one statement made an object, such as a client or a lock, and no code here has used it."""
+        if not self._is_repeatable() or not all(map(prepares_a_model, self._setters[1:])):
+            return False
+        home, statement = self._home, self._setters[0]
+        text = ast.unparse(statement)
+        if hasattr(statement, "body") or re.search(
+            r"\b(open|input|getpass|parse_\w*args|remote|map)\(|\b(await|joule|argv)\b", text
         ):
             return False
-        if isinstance(getattr(statement, "value", None), ast.Lambda):
-            return True
-        ingredients = set().union(*map(loaded_names, setters)) - {name}
-        values = [getattr(node, "value", None) for node in ast.walk(statement)] + [
-            *map(home.namespace.get, ingredients)
+        ingredients = set().union(*map(loaded_names, self._setters)) - {self._name_at_home}
+        values = [
+            *(getattr(node, "value", None) for node in ast.walk(statement)),
+            *map(home.namespace.get, ingredients),
         ]
         if any(isinstance(value, str | os.PathLike) and os.path.isfile(value) for value in values):
             return False
         later = Scope(home.statements[home.statements.index(statement) + 1 :], home.namespace)
         if any(later.setters(ingredient) for ingredient in ingredients):
             return False
-        return has_no_state(self.value) or not self._is_used_here(home, name)
+        return has_no_state(self.value) or not self._is_used_here()
 
-    def _is_used_here(self, home: Scope, name: str) -> bool:
-        setters = home.setters(name)
-        code = self._scope.local_code() + home.local_code()
-        others = [node for node in code if node not in setters]
-        return any({name, self.name} & (loaded_names(node) - local_names(node)) for node in others)
+    def _is_used_here(self) -> bool:
+        code = self._scope.local_code() + self._home.local_code()
+        others = [node for node in code if node not in self._setters]
+        return any({self._name_at_home, self.name} & (loaded_names(node) - local_names(node)) for node in others)
 
-    def warning(self) -> str | None:
-        """Say what is odd about sending the value."""
-        variables = [f"${name}" if name != ANY_VARIABLE else "the environment" for name in self.origin.variables]
-        causes = ", ".join(sorted([*self.origin.probes, *variables]))
-        if not causes or self.text in ("{}", "[]"):
+    def _secrets_read(self) -> set[str]:
+        read = self.origin.variables | (self.origin.strings if ANY_VARIABLE in self.origin.variables else set())
+        return read & self._variables.secret
+
+    def _variables_within(self) -> set[str]:
+        """Return the private variables whose values are in an object. Its package may have read them by itself."""
+        if not self.packed or not self.packed.versions:
+            return set()
+        text = readable(self.packed.data)
+        names = self._variables.secret | set(filter(PRIVATE.search, os.environ))
+        return {name for name in names if has_whole(text, os.environ[name].strip())}
+
+    def _secret_within(self) -> str | None:
+        """Return the name of a secret that the value contains, or whose token or password it contains."""
+        if not self.packed or not self._variables.secret:
             return None
-        advice = "name variables in secret= or env=, and " if variables else ""
-        return (
-            f"{self.name} comes from {causes} on this machine, and hosts get that value. "
-            f"For the worker's own value, {advice}compute it within the function"
-        )
+        text, suspects = readable(self.packed.data), self._secrets_read()
+        if len(text) <= SEARCHED_BYTES_MAX and not isinstance(self.value, str | bytes):  # code may have filled it
+            read = {ANY_VARIABLE} if self.packed.versions else self._scope.variables_read()
+            suspects |= self._variables.secret if ANY_VARIABLE in read else read
+        for name in sorted(self._variables.secret):
+            secret = os.environ[name].strip()
+            pieces = {secret} & self.packed.strings
+            if name in self._secrets_read() and isinstance(self.value, str) and self.value in secret:
+                pieces.add(self.value)
+            is_plain = any(len(piece) >= PIECE_LENGTH_MIN for piece in pieces) or has_whole(text, secret)
+            is_named = name in self.packed.strings and secret in self.packed.strings  # as in a copy of the environment
+            if is_plain or is_named or (name in suspects and has_credential(text, secret)):
+                return name
+        return None
+
+    def refuse_secrets(self) -> None:
+        if secret := self._secret_within():
+            raise refusal(f"{self.name} contains all or part of", secret)
+
+    def warnings(self) -> list[str]:
+        """Say what is odd about sending the value."""
+        assert self.packed
+        found = [f"{self.label} has a random generator, and each worker gets a copy. They all draw the same numbers"]
+        found = found if self.packed.has_generator else []
+        if self._causes() and not (is_empty(self.value) and self.value is not None):
+            found.append(comes_from(self.label, self._causes()))
+        return found
+
+    def _causes(self) -> str:
+        return Origin(self.origin.probes, self.origin.variables | self._variables_within()).describe()
+
+
+def comes_from(name: str, causes: str) -> str:
+    advice = "name variables in secret= or env=, and " if re.search(r"\$|the environment", causes) else ""
+    return (
+        f"{name} comes from {causes} on this machine, and hosts get that value. "
+        f"For the worker's own value, {advice}compute it within the function"
+    )
+
+
+class Attribute(Global):
+    """A global of a module, or an attribute of a class or function. Unsent, it has what its code gives it."""
+
+    def __init__(self, owner: Any, name: str, variables: Variables):
+        self.owner, self.name, self._name_at_home, self._variables = owner, name, name, variables
+        self.key = str(name_of(owner))
+        self.label = ".".join(filter(None, [*self.key.removeprefix("__main__:").split(":"), name]))
+        self.namespace = {name: getattr(unwrap(owner), name)} if name.endswith("defaults__") else vars(owner)
+        self.value = dict(owner.registry) if name == "registry" and hasattr(owner, "dispatch") else self.namespace[name]
+        self._scope = self._home = scope_of_attributes(owner)
+        self._setters = self._scope.setters(name)
+        self.origin = self._scope.trace(name, Origin())
+        self._pack(AVOIDABLE_BYTES_MAX, [])
+        self._reason = self._reason_to_keep()
+        if self._reason is not None:
+            self.packed = None
+
+    def _reason_to_keep(self) -> str | None:
+        """Return None if the value is sent, and "" if the worker's own value is right."""
+        is_function = not inspect.ismodule(self.owner) and not inspect.isclass(self.owner)
+        is_managed = inspect.isclass(self.owner) and type(self.owner).__module__ not in ("builtins", "abc", "__main__")
+        if (has_no_state(self.value) and not self.packed) or (is_managed and not self._is_data()):
+            return ""
+        if not self.packed:
+            return self.why_not
+        if self.packed.has_generator and self.can_be_made_anew():
+            return f"it has a random generator, {SAME_NUMBERS}"
+        if self._causes():
+            is_unchanged = is_function or self._is_unchanged()
+            if is_unchanged and not is_assigned_by_script(self.name):
+                return ""
+            if is_unchanged is None or not self._is_data():
+                return f"it comes from {self._causes()}"
+        return f"it contains ${secret}" if (secret := self._secret_within()) else None
+
+    def kept_because(self, reason: str) -> str:
+        return f"each worker computes its own {self.label}, without the changes that were made here: {reason}"
+
+    def warnings(self) -> list[str]:
+        return super().warnings() if self.packed else [self.kept_because(self._reason)] if self._reason else []
+
+
+def scope_of_attributes(owner: Any) -> Scope:
+    """Return the statements that have set the attributes of a module, class or function."""
+    if inspect.ismodule(owner):
+        scope = scope_of(vars(owner))
+        scope.local_functions = [node for node in scope.statements if isinstance(node, Definition)]  # any may have run
+        return scope
+    scope = scope_around(owner, "")
+    name = unwrap(owner).__name__
+    nodes = [node for statement in scope.statements for node in ast.walk(statement) if isinstance(node, Definition)]
+    line = unwrap(owner).__code__.co_firstlineno if inspect.isfunction(unwrap(owner)) else 0
+    namesakes = [node for node in nodes if node.name == name]
+    node = max(reversed(namesakes), key=lambda one: [*one.decorator_list, one][0].lineno == line, default=None)
+    if isinstance(node, ast.ClassDef):
+        return Scope(node.body, {**scope.namespace, **vars(owner)}, scope)
+    defaults = [*node.args.defaults, *filter(None, node.args.kw_defaults)] if node else []
+    source = f"__defaults__ = __kwdefaults__ = [{', '.join(map(ast.unparse, defaults))}]"
+    return Scope(ast.parse(source).body, scope.namespace, scope)
+
+
+def is_assigned_by_script(name: str) -> bool:
+    """The script may have set an attribute to the very value that it has on this machine, such as "cpu"."""
+    nodes = (node for statement in scope_of(vars(sys.modules["__main__"])).local_code() for node in ast.walk(statement))
+    return any(isinstance(n, ast.Attribute) and n.attr == name and isinstance(n.ctx, ast.Store) for n in nodes)
 
 
 def prepares_a_model(statement: ast.stmt) -> bool:

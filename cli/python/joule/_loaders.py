@@ -8,13 +8,18 @@ import re
 import sys
 from typing import Any
 
-from ._classes import is_own, namespace_of, unwrap
+from ._classes import is_own, namespace_of, signature_of, unwrap
 from ._origins import root_of
+from ._output import warn
 from ._source import global_names, look_up, read_definition
 
 ADVICE = 'deploy with the arguments of a real call, such as warm_up={"text": "hello"}'
 HARMLESS = re.compile(r"print|open|(_?(?i:log(ger|ging)?)|tempfile|time)\.\w+|torch\.(no_grad|inference_mode|autocast)")
 """Matches the names of functions whose effects prepare no model."""
+
+
+class NeedsACall(Exception):
+    pass
 
 
 class Scope:
@@ -24,8 +29,8 @@ class Scope:
         self.body = body_of(function)
         nodes = [node for statement in self.body for node in ast.walk(statement)]
         self.known = {**outer_names(function, nodes), "self": instance}
-        branches = [node for node in nodes if isinstance(node, ast.If | ast.Match | ast.ExceptHandler)]
-        self.conditional = {node for branch in branches for node in ast.walk(branch)}
+        branches = [node for node in nodes if isinstance(node, ast.If | ast.Match | ast.Try)]
+        self.conditional = {node for branch in branches for node in ast.walk(branch) if node is not branch}
         self._stores = [node for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)]
         self._function = function
         self._declared = {name for node in nodes if isinstance(node, ast.Global) for name in node.names}
@@ -44,10 +49,10 @@ class Scope:
         local = {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
         needed = sorted(global_names(ast.unparse(definition)) & local)
         earlier = {store.id for store in self._stores if store.lineno < node.lineno} & local
-        earlier |= inspect.signature(self._function).parameters.keys()
+        earlier |= signature_of(self._function).parameters.keys()
         missing = {*needed, *(earlier & names_in(node))} - self.known.keys()
         if missing:
-            raise NameError(f"these variables are set only during a call: {', '.join(sorted(missing))}")
+            raise NeedsACall(f"these variables are set only during a call: {', '.join(sorted(missing))}")
         definition.args.args = [ast.arg(name) for name in needed]
         defined: dict[str, Any] = {}
         exec(ast.unparse(definition), self._function.__globals__, defined)
@@ -90,13 +95,14 @@ class Loaders:
     """Runs the imports and loaders of a function and of its helpers, and skips their other code.
 
     A loader is a call of a cached function, or an `if` that fills an empty global. A branch's models are loaded too.
-    Where skipped code might prepare a loader, the deploy fails: that is better than serving a wrong model.
+    A loader that skipped code might prepare is left to the first call. Only one that each call needs fails the deploy.
     """
 
     def __init__(self, instance: object):
         self._instance = instance
         self._visited: set[object] = set()
         self._skipped_effect = ""
+        self._is_optional = False  # within a helper that only some calls reach
 
     def visit(self, function: Any) -> None:
         function = unwrap(getattr(function, "__func__", function))
@@ -120,7 +126,10 @@ class Loaders:
             else:
                 self._search(child, scope)
         if isinstance(node, ast.Call):
-            self._follow(without_thread(node), scope)
+            call = without_thread(node)
+            if node in scope.conditional:
+                scope.conditional.add(call)
+            self._follow(call, scope)
         elif scope.has_outer_effect(node):
             self._skipped_effect = ast.unparse(node)
 
@@ -129,16 +138,24 @@ class Loaders:
             self._run(call, scope)
             return
         for name in [call.func, *call.args]:  # an argument may be a helper, as in map(helper, items)
+            was_optional = self._is_optional
+            self._is_optional = was_optional or call in scope.conditional
             self.visit(scope.function_named(name))
+            self._is_optional = was_optional
 
     def _run(self, node: ast.AST, scope: Scope) -> None:
         line = ast.unparse(node).partition("\n")[0]
         if self._skipped_effect and not imports_standard_library(node):
-            raise RuntimeError(f"`{line}` can't be tried alone, since it follows `{self._skipped_effect}`: {ADVICE}")
+            warn(f"`{line}` is left to the first call, since it follows `{self._skipped_effect}`. To try it, {ADVICE}")
+            return
         try:
             scope.run(node)
         except Exception as error:
-            raise RuntimeError(f"`{line}` failed. If it is optional, or needs other statements, {ADVICE}") from error
+            if not (self._is_optional or node in scope.conditional or isinstance(error, NeedsACall)):
+                raise RuntimeError(
+                    f"`{line}` failed. If it is optional, or needs other statements, {ADVICE}"
+                ) from error
+            warn(f"`{line}` is left to the calls that need it, since it fails alone: {error!r}. To be sure, {ADVICE}")
 
 
 def is_helper(value: Any) -> bool:

@@ -57,6 +57,10 @@ class Origin:
     """The constants on the way, which may name a variable that a helper reads."""
     visited: set[tuple[object, str]] = field(default_factory=set)
 
+    def describe(self) -> str:
+        variables = [f"${name}" if name != ANY_VARIABLE else "the environment" for name in self.variables]
+        return ", ".join(sorted([*self.probes, *variables]))
+
 
 class Scope:
     """The statements of a module that have run, or the body of one of its functions."""
@@ -235,7 +239,7 @@ def scope_of(namespace: dict[str, Any]) -> Scope:
         sources = list(namespace.get("_ih") or ["".join(entry[2]) for entry in entries])
     else:
         sources = ["".join(linecache.getlines(namespace["__file__"], namespace))]
-    cells = [parse(source) for source in sources] or [[]]
+    cells = [parse(source, namespace.get("__name__") == "__main__") for source in sources] or [[]]
     if "_ih" not in namespace:
         last = progress_of(namespace)
         cells[-1] = [statement for statement in cells[-1] if statement.lineno <= last]
@@ -255,8 +259,8 @@ def progress_of(namespace: dict[str, Any]) -> int:
 def scope_around(definition: Any, name: str) -> Scope:
     """Return the scope in which a name of a function or class got its value."""
     definition = unwrap(definition)
-    if inspect.isclass(definition):
-        return scope_of(vars(sys.modules[definition.__module__]))
+    if not inspect.isfunction(definition):
+        return scope_of(vars(sys.modules[definition.__module__ if inspect.isclass(definition) else "__main__"]))
     scope = scope_of(definition.__globals__)
     for outer in definition.__qualname__.split(".")[:-1] if name in definition.__code__.co_freevars else []:
         nodes = [node for statement in scope.statements for node in ast.walk(statement)]
@@ -266,12 +270,12 @@ def scope_around(definition: Any, name: str) -> Scope:
 
 
 @functools.lru_cache(maxsize=4096)
-def parse(source: str) -> list[ast.stmt]:
+def parse(source: str, is_main: bool) -> list[ast.stmt]:
     statements: list[ast.stmt] = []
     with contextlib.suppress(SyntaxError):  # such a cell hasn't run
         for statement in ast.parse(source).body:
             if isinstance(statement, ast.If) and ast.unparse(statement.test) == "__name__ == '__main__'":
-                statements += statement.body
+                statements += statement.body if is_main else []
             else:
                 statements.append(statement)
     return statements

@@ -12,6 +12,7 @@ from ._protocol import READY
 # Colours, and the cursor movements of progress bars.
 DECORATION = re.compile(r"\x1b\[[0-9;]*[mAK]|\x1b\[\?25[hl]|\x08")
 CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+WARNING = "joule: warning: "
 END_POSITION = 3  # of the line in the stream "joule" that says how a task ended
 
 
@@ -26,7 +27,7 @@ def show(text: str, stream: str = "stderr") -> None:
 @functools.lru_cache(maxsize=1000)
 def warn(text: str) -> None:
     """Say something once. It is no Python warning, because many programs turn those off."""
-    show(f"joule: warning: {harmless(text)}\n")
+    show(f"{WARNING}{harmless(text)}\n")
 
 
 def harmless(text: str) -> str:
@@ -41,8 +42,15 @@ def read_note(line: str | bytes) -> dict[str, Any]:
     except (ValueError, TypeError, RecursionError):
         return {"unreadable": True}
     for stream in note.keys() & {"stdout", "stderr"}:
-        show(harmless(str(note[stream])), stream)
+        show_output(str(note[stream]), stream)
     return note
+
+
+def show_output(text: str, stream: str) -> None:
+    """Show a warning once, however many workers give it."""
+    for warning in re.findall(f"(?m)^{WARNING}(.*)\n", text):
+        warn(warning)
+    show(harmless(re.sub(f"(?m)^{WARNING}.*\n", "", text)), stream)
 
 
 class WorkerLog:
@@ -65,4 +73,4 @@ class WorkerLog:
             elif self._is_checked or (stream == "stderr" and lease not in self._ready):
                 if line.get("after_gap"):
                     show("joule: lines were left out here\n")
-                show(harmless(text) + "\n", stream)
+                show_output(text + "\n", stream)

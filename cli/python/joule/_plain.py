@@ -12,13 +12,23 @@ import json
 import math
 import os
 import pathlib
+import re
 import types
 import typing
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from ._classes import annotations_of, has_only_attributes, is_model, is_named_tuple, is_record, namespace_of, unwrap
+from ._classes import (
+    annotations_of,
+    has_only_attributes,
+    is_model,
+    is_named_tuple,
+    is_record,
+    namespace_of,
+    signature_of,
+    unwrap,
+)
 from ._values import attributes_of
 
 ERRORS_MAX = 10
@@ -53,12 +63,25 @@ def hints_of(definition: Any) -> dict[str, Any]:
     return hints
 
 
+def keeps_tuples(function: Any, in_result: bool) -> bool:
+    """Release 0.6 promises that tuples become lists, so they stay tuples only where an annotation asks for it."""
+    original = unwrap(function)
+    names = annotated_as_tuples(getattr(original, "__func__", original))
+    return "return" in names if in_result else bool(names - {"return"})
+
+
+@functools.lru_cache(maxsize=256)
+def annotated_as_tuples(function: Any) -> set[str]:
+    hints = annotations_of(function) | hints_of(function) if inspect.isfunction(function) else {}
+    return {name for name, hint in hints.items() if re.search(r"\b[Tt]uple\b", str(getattr(hint, "__value__", hint)))}
+
+
 class Parameters:
     """Those of a function, or of the constructor of a dataclass or named tuple."""
 
     def __init__(self, function: Any):
         self._hints = hints_of(unwrap(function))
-        parameters = inspect.signature(function).parameters.values()
+        parameters = signature_of(function).parameters.values()
         self._takes_others = any(p.kind is p.VAR_KEYWORD for p in parameters)
         self._named = {p.name: p for p in parameters if p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)}
 

@@ -1,5 +1,7 @@
 """The workers of a function, or of a class's instance. They are replaced when anything that they got has changed."""
 
+import base64
+import contextlib
 import functools
 import hashlib
 import json
@@ -14,14 +16,17 @@ from ._bundle import Bundle
 from ._classes import is_record, result_classes
 from ._errors import InvalidError
 from ._flags import items_of, login_of, only
-from ._globals import Variables
+from ._leaks import Variables
 from ._maps import Map, deciding_flags, prepare_state
 from ._options import MapOptions
-from ._protocol import CACHE_DIR, CODE_DIR, COMMAND, LINE_BYTES
+from ._output import warn
+from ._pickles import Packed
+from ._plain import keeps_tuples
+from ._protocol import CACHE_DIR, CODE_DIR, COMMAND, LINE_BYTES, PICKLED
 from ._results import Classes
 from ._session import Session
 from ._uploads import Uploads, upload
-from ._values import Encoder, add_definitions
+from ._values import Encoder
 
 PORT = 8080
 
@@ -44,13 +49,32 @@ class Request:
     """The classes and functions that its arguments name."""
 
 
-def request_of(args: Sequence[Any], kwargs: Mapping[str, Any], *more: object) -> Request:
-    encoder = Encoder()
-    line = json.dumps(encoder.encode([args, kwargs, *more]))
+def request_of(args: Sequence[Any], kwargs: Mapping[str, Any], *more: object, function: Any = None) -> Request:
+    """JSON is faster for a small call, and needs no signature. A pickle carries what JSON would refuse or change."""
+    value = [list(args), dict(kwargs), *more]
+    with contextlib.suppress(TypeError, RecursionError):
+        return json_request(value, Encoder(is_exact=True), keeps_tuples(function, in_result=False))
+    try:
+        packed = Packed(value)
+    except TypeError as error:
+        raise TypeError(f"an argument can't be sent: {error}") from None
+    if packed.has_generator:
+        warn("an argument has a random generator. Calls that get the same one draw the same numbers")
+    return checked(PICKLED + base64.b64encode(packed.data).decode(), packed.definitions)
+
+
+def json_request(value: list[Any], encoder: Encoder, keep_tuples: bool) -> Request:
+    line = json.dumps(encoder.encode(value, keep_tuples))
+    if "tuple" in encoder.changed:
+        warn("a tuple in the arguments arrives as a list. To keep it, annotate its parameter as a tuple")
+    return checked(line, encoder.definitions)
+
+
+def checked(line: str, definitions: Mapping[str, Any]) -> Request:
     if len(line) >= LINE_BYTES:
         message = f"the arguments must have less than {LINE_BYTES >> 20} MiB as JSON (got {len(line) >> 20} MiB)"
         raise InvalidError(message, "invalid", ["put large data into a volume"])
-    return Request(line, encoder.definitions)
+    return Request(line, definitions)
 
 
 class Pool:
@@ -110,7 +134,7 @@ class Pool:
         def lines() -> Iterator[str]:
             for request in requests:
                 variables.refuse_secrets(request.line, "an argument")
-                add_definitions(definitions, request.definitions)
+                definitions.update(request.definitions)
                 yield request.line
 
         arguments = [self.environment.image, *COMMAND]
@@ -134,11 +158,12 @@ class Pool:
             "warm_up": warm_up,
         }
         Variables(options).refuse_secrets(" ".join(map(str, items_of("env", options.get("env")))), "env=")
-        Variables(options).refuse_secrets(warm_up + self._constructor.line, "an argument")
+        for line in (warm_up, self._constructor.line):
+            Variables(options).refuse_secrets(line, "an argument")
         if self._constructor.line:  # or the first argument of such a class would load the model again
             expected = {key: kind for key, kind in result_classes([self._target]).items() if is_record(kind)}
             definitions = {**expected, **definitions}
-        named = [value for _, value in sorted({**self._constructor.definitions, **definitions}.items())]
+        named = {**self._constructor.definitions, **definitions}
         return Bundle(self._target, named, self.environment.project, settings, Variables(options))
 
     def map_options(self, bundle: Bundle, options: Mapping[str, object]) -> dict[str, object]:

@@ -5,6 +5,7 @@ import json
 CODE_DIR = "/in"
 CACHE_DIR = "/joule-cache"
 SETTINGS_FILE = "joule/function.json"
+STATE_DIR = "joule/state"
 GENERATED_MODULE = "joule_function"
 REQUEST_DIR = "/joule-request"
 RESULT_FILE = ".joule-result"
@@ -12,6 +13,7 @@ RESULT_FILE = ".joule-result"
 CONCURRENCY_VARIABLE = "JOULE_FUNCTION_CONCURRENCY"
 """The joule program sets it on each worker."""
 FACTS_VARIABLE, PATH_VARIABLE, SECONDS_VARIABLE = "JOULE_FUNCTION", "JOULE_FUNCTION_PATH", "JOULE_FUNCTION_SECONDS"
+SIGNER_VARIABLE = "JOULE_FUNCTION_SIGNER"
 READY = "joule: the worker takes calls"
 """After this line, a worker's log repeats what its calls deliver."""
 
@@ -19,6 +21,8 @@ LINES_TYPE = "application/x-joule-lines"
 NOTE, RESULT, FAILURE, OUTDATED = b"+", b"=", b"!", b"~"
 PLAIN = b"?"
 """It begins a request in plain JSON on its way to an app's worker, and the line that refuses its arguments."""
+PICKLED = "pickle:"
+"""It begins a request that is a pickle in base64."""
 LINE_BYTES = 64 << 20
 
 # joule map keeps the first 8,000 bytes of an error, but a traceback's end matters most.

@@ -14,7 +14,8 @@ from . import _plain, _worker
 from ._classes import loaded_classes, unwrap
 from ._loaders import Loaders
 from ._protocol import CONCURRENCY_VARIABLE, FACTS_VARIABLE, PLAIN, RESULT, line_of
-from ._values import decode, encode, load
+from ._restore import load
+from ._values import decode, encode
 from ._worker import Call, Worker
 
 

@@ -1,20 +1,20 @@
-"""Finds what a script sets up outside its functions' globals. Workers don't run those statements."""
+"""Finds what a script sets up in installed packages and on its machine. Workers don't run those statements."""
 
 import ast
 import re
 from collections.abc import Collection, Iterator
 
-from ._origins import MUTATORS, Function, Scope, root_of
+from ._origins import MUTATORS, Definition, Scope, root_of
 
 # Logging is left out, since workers get its settings.
-SETTER = re.compile(r"(?!.*log)(set\w*|\w*seed\w*|use|configure\w*|filterwarnings|simplefilter|register)")
+SETTER = re.compile(r"(?!.*log)(set\w*|\w*seed\w*|use|configure\w*|filterwarnings|simplefilter|register\w*)")
 
 
 def lost_settings(script: Scope, sent: Collection[str], values: Collection[str]) -> Iterator[str]:
     """`sent` has the full names of the workers' modules and definitions, and `values` the globals that they get."""
     code = [node for node in script.local_code() if script.dotted(ast.Name(getattr(node, "name", ""))) not in sent]
     nodes = [node for statement in code for node in ast.walk(statement)]
-    nodes += [ast.Expr(d) for node in script.statements if isinstance(node, Function) for d in node.decorator_list]
+    nodes += [ast.Expr(d) for node in script.statements if isinstance(node, Definition) for d in node.decorator_list]
     for node in nodes:
         match node:
             case ast.Expr(
@@ -25,13 +25,9 @@ def lost_settings(script: Scope, sent: Collection[str], values: Collection[str])
         target = target_of(node)
         if target is None or root_of(target) not in script.namespace or script.variables_in(target):
             continue
-        name = root_of(target)
-        owner = script.dotted(ast.Name(name))
-        if not owner and name not in values:  # an object, perhaps of another module
-            sources = (script.source_of(statement, name) for statement in script.setters(name))
-            owner = next((source[0].namespace["__name__"] for source in sources if source), "")
-        is_seed = "seed" in name and not owner.startswith("__main__")
-        if is_seed or owner in sent or owner.partition(".")[0] in sent:
+        owner = script.dotted(ast.Name(root_of(target)))
+        is_seed = "seed" in getattr(target, "id", "") and not owner.startswith("__main__")
+        if is_seed or owner.partition(".")[0] in sent:
             yield ast.unparse(target)
     for node in nodes:
         match node:

@@ -1,95 +1,127 @@
-"""Writes the module that stands for a script or notebook on a worker.
+"""Writes the module that stands for a script or notebook on a worker. Importing the script would run all of it again.
 
-It has the function's source, and what that refers to. Importing the script would run all of it again.
+Code travels as source, and state as its value. Only what is derived from the machine is computed there.
 """
 
+import __future__
+
 import ast
+import builtins
 import contextlib
 import functools
 import importlib.util
 import inspect
 import linecache
-import logging
 import os
 import re
 import symtable
 import sys
 import types
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from typing import Any, get_origin
 
-from ._classes import is_definition, is_importable, is_ours, key_of, namespace_of, unwrap
+from ._attributes import Attributes
+from ._classes import (
+    closure_of,
+    is_definition,
+    is_importable,
+    is_ours,
+    is_own,
+    key_of,
+    namespace_of,
+    public_module_of,
+    unwrap,
+)
 from ._errors import InvalidError
-from ._globals import COMPUTE, SECRET_LENGTH_MIN, Global, Recipe, Variables, has_no_state, watch_content
-from ._origins import ANY_VARIABLE, REMOTE_METHODS, Definition, Function, Scope, loaded_names, local_names, scope_around
+from ._globals import Attribute, Global, Recipe, comes_from, watch_content
+from ._leaks import Variables
+from ._module import STATE, Statement
+from ._origins import (
+    REMOTE_METHODS,
+    Definition,
+    Function,
+    Origin,
+    Scope,
+    loaded_names,
+    local_names,
+    root_of,
+    scope_around,
+)
+from ._pickles import UNNAMED
+from ._restore import HEADER
 
-HEADER = "from __future__ import annotations\n"  # annotations then need no imports
-LOAD = "_joule_load"
-FALLBACK = """try:
-    {steps}
-except Exception as _joule_error:
-    print("joule: warning: {name} keeps the value from your machine, because of", repr(_joule_error))
-    {name} = {value}"""
+TARGET = "_joule_target"
 INGREDIENT_BYTES_MAX = 10_000  # of the globals that are sent only to compute another one
 
 
-@dataclass
-class Statement:
-    name: str
-    text: str
-    needs: set[str]
-    """The names that must have their values first."""
-
-
 class ModuleWriter:
-    def __init__(self, target: Any, variables: Variables, is_served: bool):
-        name = target.__name__
+    def __init__(self, target: Any, definitions: Iterable[tuple[str, Any]], variables: Variables, is_served: bool):
+        """`definitions` are those that the arguments name."""
         self._served = unwrap(target) if is_served else None  # its worker checks arguments against annotations
         self._variables = variables
-        self._statements: list[Statement] = []
+        self._attributes = Attributes()
+        self._hints: list[tuple[str, Any, Scope]] = []
+        self.statements: list[Statement] = []
         self.bound: dict[str, Any] = {}
         self.definitions: dict[str, Any] = {}
-        """The classes and functions that values name."""
+        """The modules, classes and functions that values name."""
         self.warnings: list[str] = []
         self.checks: list[Callable[[], bool]] = []
         """Each reports whether a global still has the value that it had."""
         self.uses_own_file = False
         original = unwrap(target)
+        self.name = original.__name__ if original.__name__.isidentifier() else TARGET
         if is_importable(original):
-            self._add(name, f"from {original.__module__} import {original.__qualname__} as {name}")
-            self.bound[name] = original
+            self._add(self.name, f"from {original.__module__} import {original.__qualname__} as {self.name}")
+            self.bound[self.name] = original
         else:
-            self._bind(name, target, name, scope_around(original, ""))
+            self._bind(self.name, target, self.name, scope_around(original, ""))
+        self._attributes.follow(target)
+        self._define_all(dict(definitions), "an argument")
+        while self._hints or self._attributes.has_more():
+            for owner, name in self._attributes:
+                self._put(Attribute(owner, name, variables))
+            self._bind_hints()
 
-    def text(self, script: str) -> str:
-        """Return the module. `script` is the script's place among the worker's files."""
-        lines = [f"from joule._values import load as {LOAD}"]
-        if self.uses_own_file:
-            lines.append(f"__file__ = __file__.rpartition('/')[0] + {'/' + script!r}")
-        waiting = list(self._statements)
-        while waiting:
-            missing = {statement.name for statement in waiting}
-            first = next((one for one in waiting if not one.needs & (missing - {one.name})), waiting[0])
-            waiting.remove(first)
-            lines.append(first.text)
-        return HEADER + "\n".join(lines) + "\n"
+    def _add(self, name: str, text: str, **more: Any) -> None:
+        self.statements.append(Statement(name, text, **more))
 
-    def define_all(self, definitions: Iterable[Any], user: str) -> set[str]:
-        """Add the classes and functions that a value names, and return their names in the module."""
+    def _define_all(self, definitions: dict[str, Any], user: str) -> set[str]:
+        """Add the code that a value names, and return the names that this code uses in the module."""
         names = set()
-        for definition in definitions:
-            key = key_of(unwrap(definition))
+        for key, definition in definitions.items():
             self.definitions[key] = definition
-            if not is_importable(unwrap(definition)):
-                scope = scope_around(definition, "")
-                name, is_nested, _ = key.partition(":")[2].partition(".")
+            self._attributes.follow(definition)
+            module, _, name = key.partition(":")
+            scope = scope_around(definition, "")
+            if module == "__main__" and name.startswith(UNNAMED):
+                names |= self._bind_unnamed(definition, name.removeprefix(UNNAMED))
+            elif module == "__main__" and name:
+                name, is_nested, _ = name.partition(".")
                 self._bind(name, scope.namespace.get(name) if is_nested else definition, user, scope)
                 names.add(name)
         return names
 
-    def _add(self, name: str, text: str, needs: Iterable[str] = ()) -> None:
-        self._statements.append(Statement(name, text, set(needs)))
+    def _bind_unnamed(self, function: Any, source: str) -> set[str]:
+        enclosed = function.__code__.co_freevars
+        for name in enclosed:
+            if causes := scope_around(function, name).trace(name, Origin()).describe():
+                self.warnings.append(comes_from(name, causes))
+        used = global_names(re.sub(r"\bnonlocal\b", "global", source)) - set(enclosed)
+        self._bind_all(used, source, function, function.__globals__)
+        return used
+
+    def _bind_all(self, used: set[str], source: str, definition: Any, known: dict[str, Any]) -> None:
+        """Add the globals that a definition uses."""
+        self.uses_own_file = self.uses_own_file or "__file__" in used
+        for line in submodule_imports(source, known):
+            self._add("", line)
+        for name in sorted(used - MODULE_ATTRIBUTES):
+            scope = scope_around(definition, name)
+            self.checks.append(watch_name_of(definition, name, scope))
+            is_built_in = unwrap(known.get(name)) is vars(builtins).get(name, self)  # IPython wraps open()
+            if name in known and not is_built_in:
+                self._bind(name, known[name], definition.__name__, scope)
 
     def _bind(self, name: str, value: Any, user: str, scope: Scope) -> None:
         """Add the statements that give a name its value. `user` is the function that refers to the name."""
@@ -101,98 +133,143 @@ class ModuleWriter:
                 raise cant_send(user, name, value, "another function uses that name for something else")
             return
         self.bound[name] = original
+        self._attributes.follow(value)
         if inspect.ismodule(value):
             self._add(name, import_of(value, name))
-        elif value is os.environ:
-            self._add(name, f"from os import environ as {name}")
-        elif is_definition(original) and not is_importable(original) and not inspect.ismethod(value):
+        elif is_definition(original) and not is_importable(original) and original.__name__ == name:
             self._define(name, value, user, scope)
         elif module := public_module_of(value):
             self._add(name, f"from {module} import {value.__name__} as {name}")
-        elif isinstance(value, logging.Logger):
-            self._add(name, f"{name} = __import__('logging').getLogger({value.name!r})")
         else:
             self._assign(Global(name, value, scope, self._variables), user)
 
-    def _assign(self, known: Global, user: str, advice: str = "") -> None:
-        name, value, text = known.name, known.value, known.text
-        if text is not None and not isinstance(value, str | bytes | int | float | frozenset):
-            self.checks.append(watch_content(value))
-        recipe = known.recipe()
-        fallback = None if known.origin.variables or known.encoder.definitions else text
-        if recipe and self._compute(name, recipe, fallback):
-            if text is None and not has_no_state(value):
-                self.warnings.append(f"{name} can't be sent, so each worker creates its own by the same assignment")
-            return
-        if text is None:
-            usual = "create it within a function that has @functools.cache, or pass its data as an argument"
-            raise cant_send(user, name, value, advice or usual)
-        length_min = 1 if ANY_VARIABLE in known.origin.variables and isinstance(value, dict) else SECRET_LENGTH_MIN
-        self._variables.refuse_secrets(text, name, length_min, is_data=True)
-        self.warnings += filter(None, [known.warning()])
-        if known.encoder.definitions and type(value) in (dict, list):  # decorators may register functions in it
-            self._add("", f"{name} = {type(value)()}")
-        self._add(name, f"{name} = {LOAD}({text!r})", self.define_all(known.encoder.definitions.values(), name))
+    def _bind_hints(self) -> None:
+        """Add the names in annotations. A worker needn't have their packages."""
+        while self._hints:
+            name, value, scope = self._hints.pop()
+            with self._attempt():
+                self._bind(name, value, "an annotation", scope)
+            for statement in self.statements:
+                if statement.name == name and statement.text.startswith(("import ", "from ")):
+                    is_needed = any(name in other.uses for other in self.statements) or name == self.name
+                    statement.text = statement.text if is_needed else f"try: {statement.text}\nexcept ImportError: pass"
 
-    def _compute(self, name: str, recipe: Recipe, fallback: str | None) -> bool:
-        """Add a recipe, and report whether all that it needs can be sent. If it fails, the worker takes `fallback`."""
-        before = list(self._statements), dict(self.bound), list(self.warnings)
+    @contextlib.contextmanager
+    def _attempt(self) -> Iterator[None]:
+        """Take back all that the block adds, if something in it can't be sent."""
+        before = list(self.statements), dict(self.bound), list(self.warnings)
+        try:
+            yield
+        except InvalidError:
+            self.statements, self.bound, self.warnings = before
+
+    def _assign(self, known: Global, user: str, advice: str = "") -> None:
+        name, load = known.name, f"{STATE}.value({known.name!r})"
+        recipe = known.recipe()
+        has_fallback = known.packed and not known.packed.definitions and not known.origin.variables
+        if recipe and (recipe.is_required or not has_fallback):
+            if self._compute(name, recipe, "{}()", optional_modules=False):
+                self.warnings += filter(None, [recipe.warning])
+                return
+            recipe = None
+        if known.packed is None:
+            usual = f"{known.why_not}. Create it within a function that has @functools.cache, or pass its data"
+            raise cant_send(user, name, known.value, advice or usual)
+        known.refuse_secrets()
+        self.checks.append(watch_content(known.packed))
+        remake = known.remake() if known.packed.versions else None
+        kept = f"{STATE}.either({{}}, lambda: {load}, '{name} keeps the value from your machine')"
+        remade = f"{STATE}.either(lambda: {STATE}.value({name!r}, True), {{}}, 'the worker creates its own {name}')"
+        is_computed = bool(recipe and self._compute(name, recipe, kept, optional_modules=True))
+        if not is_computed:
+            self.warnings += known.warnings()
+            if not (remake and self._compute(name, remake, remade, optional_modules=False)):
+                self._add(name, f"{name} = {load}", is_value=True)
+        statement = self.statements[-1]
+        statement.packed = known.packed
+        statement.uses |= self._define_all(known.packed.definitions, name)
+
+    def _put(self, known: Attribute) -> None:
+        """Add a value for something that the worker's own imports and definitions have set before."""
+        self.checks.append(watch(known.namespace, known.name))
+        self.warnings += known.warnings()
+        if known.packed is None:
+            return
+        self.checks.append(watch_content(known.packed))
+        text = f"{STATE}.put({known.key!r}, {known.name!r}, {known.label!r}, {known.can_be_made_anew()})"
+        with self._attempt():
+            owner = self._define_all({known.key: known.owner}, known.label)
+            self._define_all(known.packed.definitions, known.label)
+            self._add("", text, needs=owner, packed=known.packed, is_value=True)
+            return
+        self.warnings.append(known.kept_because("its functions use something that can't be sent"))
+
+    def _compute(self, name: str, recipe: Recipe, call: str, optional_modules: bool) -> bool:
+        """Add a recipe, and report whether all that it needs can be sent. `call` is a format for its function."""
         namespace = recipe.scope.namespace
         used = global_names(recipe.source)
-        modules = {other for other in used - self.bound.keys() if fallback and inspect.ismodule(namespace.get(other))}
-        try:
-            for other in sorted(used & namespace.keys() - modules - {"__file__", "__name__"}):
+        modules = {one for one in used - self.bound.keys() if optional_modules and inspect.ismodule(namespace.get(one))}
+        with contextlib.nullcontext() if recipe.is_required else self._attempt():
+            earlier = len(self.statements)
+            for other in sorted(used & namespace.keys() - modules - MODULE_ATTRIBUTES):
                 self._bind(other, namespace[other], name, recipe.scope)
-            added = sum(len(statement.text) for statement in self._statements[len(before[0]) :])
-            if added > INGREDIENT_BYTES_MAX and not recipe.is_required:
+            size = sum(len(one.packed.data if one.packed else one.text) for one in self.statements[earlier:])
+            if size > INGREDIENT_BYTES_MAX and not recipe.is_required:
                 raise InvalidError("the value is smaller than what it is computed from")
-        except InvalidError:
-            if recipe.is_required:
-                raise
-            self._statements, self.bound, self.warnings = before
-            return False
-        self.uses_own_file = self.uses_own_file or "__file__" in used
-        self.checks += [watch(namespace, other) for other in used & namespace.keys()]
-        steps = [import_of(namespace[other], other) for other in sorted(modules)]
-        steps += [*submodule_imports(recipe.source, namespace), f"{name} = {COMPUTE}()"]
-        if fallback:
-            self._variables.refuse_secrets(fallback, name, is_data=True)
-            steps = [FALLBACK.format(steps="; ".join(steps), name=name, value=f"{LOAD}({fallback!r})")]
-        self._add(name, "\n".join([recipe.source, *steps]), used)
-        return True
+            self.uses_own_file = self.uses_own_file or "__file__" in used
+            self.checks += [watch(namespace, other) for other in used & namespace.keys()]
+            head, body = recipe.source.split("\n", 1)
+            imports = [import_of(namespace[other], other) for other in sorted(modules)]
+            steps = [f"    {line}" for line in [*imports, *submodule_imports(recipe.source, namespace)]]
+            lines = [head, *steps, body, f"{name} = {call.format(recipe.FUNCTION)}"]
+            self._add(name, "\n".join(lines), needs=used - modules, uses=used - modules)
+            self._attributes.follow(types.FunctionType(compile(recipe.source, "", "exec"), namespace))
+            return True
+        return False
 
     def _define(self, name: str, value: Any, user: str, scope: Scope) -> None:
+        """A function's own decorators don't run again, since their results and registrations are values."""
         original = unwrap(value)
+        layers = [layer for layer in layers_of(value) if not is_ours(layer)]
         try:
             source, node = read_definition(original)
-            used = {*global_names(source), *field_type_names(node), *query_names(node)}
-            if original is self._served:
-                used |= parameter_type_names(node, namespace_of(original))
-            is_decorated = value is original or node.decorator_list or is_ours(value)
-            advice = "" if is_decorated else "apply its decorator with @"
-        except (OSError, TypeError, SyntaxError) as error:
-            advice = f"{error}. Define it with def, or in a module of its own"
-        if advice:  # an assignment may have made it, as for a lambda or a named tuple
-            made = Global(name, value, scope, self._variables)
-            made.text = None
-            self._assign(made, user, advice)
+        except (OSError, TypeError, SyntaxError) as error:  # an assignment may have made it, as for a named tuple
+            self._assign(Global(name, value, scope, self._variables), user, f"{error}. Define it with def or class")
             return
-        known = dict(namespace_of(original))
+        parameters = getattr(original, "__type_params__", ())
+        known = {
+            other: item for other, item in namespace_of(original).items() if all(item is not p for p in parameters)
+        }
+        has_state = len(layers) > 1 or any(isinstance(part, ast.Nonlocal) for part in node.body)
+        enclosed = closure_of(original) if isinstance(node, Function) else {}
+        is_shadowed = any(self.bound.get(other, unwrap(item)) is not unwrap(item) for other, item in enclosed.items())
+        if isinstance(node, Function) and (has_state or is_shadowed) and all(map(is_own_code, layers)):
+            made = Global(name, layers[0], scope, self._variables, by_value=True)
+            if made.packed:
+                self._assign(made, user)
+                return
+        if len(layers) > 1 and not node.decorator_list:
+            raise cant_send(user, name, value, "apply its decorator with @")
+        is_plain = isinstance(node, Function) and len(layers) == 1
+        roots = {one: decorator_of(one, known) for one in node.decorator_list}
+        dropped = [one for one, root in roots.items() if is_ours(root) or (is_plain and is_own_code(root))]
+        source = adapted(source, node, dropped, known.get("annotations") is not __future__.annotations)
+        used = {*global_names(source), *field_type_names(node), *query_names(node)} - {node.name}
+        hints = annotation_names(node, known) & known.keys()
+        if original is self._served:
+            used |= hints
+        if "globals" in used:  # it may look its functions up by their names
+            hints |= {other for other, item in known.items() if is_definition(item) and is_own_code(item)}
+        self._hints += [(other, known[other], scope_around(original, other)) for other in sorted(hints - used)]
         for other, default in named_defaults(node, original):
-            if known.setdefault(other, default) is not default:
-                raise cant_send(node.name, other, default, "it has changed since it became a default value")
-        self.uses_own_file = self.uses_own_file or "__file__" in used
-        for other in sorted(used - {node.name}):
-            self.checks.append(watch_name_of(original, other))
-            if other in known and other not in MODULE_ATTRIBUTES:
-                self._bind(other, known[other], node.name, scope_around(original, other))
+            known.setdefault(other, default)
+        self._bind_all(used, source, original, known)
         for part in ast.walk(node):
             if isinstance(part, ast.Attribute) and part.attr in REMOTE_METHODS and is_ours(look_up(part.value, known)):
                 self.warnings.append(f"{ast.unparse(part)} fails on a worker: call the function there as usual")
-        lines = [*submodule_imports(source, known), source]
-        if name != node.name:
-            lines.append(f"{name} = {node.name}")
-        self._add(name, "\n".join(lines), names_at_definition(node))
+        needs = names_at_definition(node) & used
+        runs_own_code = any(is_own_code(known.get(other)) for other in needs)
+        self._add(name, source, needs=needs, uses=used, hints=hints, runs_own_code=runs_own_code)
 
 
 MODULE_ATTRIBUTES = {*vars(types.ModuleType("")), "__file__", "__builtins__", "__annotations__", "__class__"}
@@ -202,18 +279,46 @@ def import_of(module: types.ModuleType, name: str) -> str:
     return f"import {'os.path' if module is os.path else module.__name__} as {name}"
 
 
-def watch(namespace: dict[str, Any], name: str) -> Callable[[], bool]:
+def watch(namespace: Any, name: str) -> Callable[[], bool]:
     value = namespace.get(name)
     return lambda: namespace.get(name) is value
 
 
-def watch_name_of(definition: Any, name: str) -> Callable[[], bool]:
-    if inspect.isclass(definition):
-        return watch(vars(sys.modules[definition.__module__]), name)
-    if name not in definition.__code__.co_freevars:
-        return watch(definition.__globals__, name)
+def watch_name_of(definition: Any, name: str, scope: Scope) -> Callable[[], bool]:
+    if not inspect.isfunction(definition) or name not in definition.__code__.co_freevars:
+        return watch(scope.namespace, name)
     value = namespace_of(definition).get(name)
     return lambda: namespace_of(definition).get(name) is value
+
+
+def layers_of(value: Any) -> list[Any]:
+    """Return what a definition's decorators have made of it, from the outside in."""
+    return [value] if value is unwrap(value) else [value, *layers_of(value.__wrapped__)]
+
+
+def is_own_code(value: Any) -> bool:
+    """Report whether a value is one of the user's functions, classes or modules, or an instance of such a class."""
+    if inspect.isfunction(value) or inspect.ismodule(value):
+        return is_own(getattr(value, "__globals__", vars(value)).get("__name__"))
+    return is_own((value if inspect.isclass(value) else type(value)).__module__)
+
+
+def decorator_of(expression: ast.expr, known: dict[str, Any]) -> object:
+    """Return a decorator, the function that makes it, or the object whose method it is."""
+    called = expression.func if isinstance(expression, ast.Call) else expression
+    found = look_up(called, known)
+    return known.get(root_of(called)) if found is None else found
+
+
+def adapted(source: str, node: Definition, dropped: list[ast.expr], evaluates_annotations: bool) -> str:
+    lines = source.split("\n")
+    for inner in ast.walk(node) if evaluates_annotations else []:
+        if isinstance(inner, Definition) and any(annotations_in(inner)):
+            line = lines[inner.lineno - 1]
+            lines[inner.lineno - 1] = f"{line[: inner.col_offset]}@{STATE}.evaluate_annotations\n{line}"
+    for decorator in reversed(dropped):
+        del lines[decorator.lineno - 1 : decorator.end_lineno]
+    return "\n".join(lines)
 
 
 def names_at_definition(node: ast.AST) -> set[str]:
@@ -228,7 +333,7 @@ def names_at_definition(node: ast.AST) -> set[str]:
 
 @functools.lru_cache(maxsize=4096)  # the file may be edited while it runs
 def read_definition(definition: Any) -> tuple[str, Definition]:
-    """Return the source of a function or class without joule's decorator, whose arguments a worker needn't have."""
+    """Return the source of a function or class."""
     is_cell = inspect.isclass(definition) and not hasattr(sys.modules[definition.__module__], "__file__")
     source = class_in_notebook(definition) if is_cell else inspect.getsource(definition)
     if source[0].isspace():  # removing the indentation would change strings of several lines
@@ -242,10 +347,6 @@ def read_definition(definition: Any) -> tuple[str, Definition]:
             relative = "." * inner.level + (inner.module or "")
             absolute = importlib.util.resolve_name(relative, namespace_of(definition).get("__package__") or "__main__")
             lines[inner.lineno - 1] = lines[inner.lineno - 1].replace(f"from {relative}", f"from {absolute}", 1)
-    for decorator in reversed(node.decorator_list):
-        called = decorator.func if isinstance(decorator, ast.Call) else decorator
-        if is_ours(look_up(called, namespace_of(definition))):
-            del lines[decorator.lineno - 1 : decorator.end_lineno]
     return "\n".join(lines), node
 
 
@@ -271,18 +372,19 @@ def class_in_notebook(definition: type) -> str:
 
 def field_type_names(node: Definition) -> Iterator[str]:
     """Yield the names in a class's annotations, which dataclasses and their like read."""
-    for field in node.body if isinstance(node, ast.ClassDef) else []:
-        if isinstance(field, ast.AnnAssign):
-            yield from (part.id for part in ast.walk(field.annotation) if isinstance(part, ast.Name))
+    for annotation in annotations_in(node) if isinstance(node, ast.ClassDef) else []:
+        yield from loaded_names(annotation)
 
 
-def parameter_type_names(node: Definition, known: dict[str, Any]) -> set[str]:
-    """Return the names in the annotations of a function's parameters, or of those of a class's methods."""
-    functions = [
-        part for part in (node.body if isinstance(node, ast.ClassDef) else [node]) if isinstance(part, Function)
-    ]
-    parameters = [part for function in functions for part in ast.walk(function.args) if isinstance(part, ast.arg)]
-    annotations = [part.annotation for part in parameters if part.annotation]
+def annotations_in(node: Definition) -> Iterator[ast.expr]:
+    """Yield the annotations of a class's fields, or of a function's parameters and result."""
+    parts = node.body if isinstance(node, ast.ClassDef) else [node, *ast.iter_child_nodes(node.args)]
+    fields = (getattr(part, "returns" if part is node else "annotation", None) for part in parts)
+    return filter(None, fields)
+
+
+def annotation_names(node: Definition, known: dict[str, Any]) -> set[str]:
+    annotations = [one for part in ast.walk(node) if isinstance(part, Definition) for one in annotations_in(part)]
     names: set[str] = set().union(*map(loaded_names, annotations))
     aliases = [value for value in map(known.get, names) if get_origin(value) or isinstance(value, str)]
     texts = [*map(ast.unparse, annotations), *map(repr, aliases)]
@@ -339,19 +441,6 @@ def submodule_imports(source: str, namespace: dict[str, Any]) -> list[str]:
         if inspect.ismodule(owner) and inspect.ismodule(module) and module.__name__ == f"{owner.__name__}.{node.attr}":
             statements.add(f"__import__({module.__name__!r})")
     return sorted(statements)
-
-
-def public_module_of(value: object) -> str | None:
-    """Return the outermost module that has a value under its name. Inner ones change between versions."""
-    name = getattr(value, "__name__", None)
-    home = getattr(value, "__module__", None) or type(getattr(value, "__self__", value)).__module__
-    if not isinstance(name, str) or home == "__main__":
-        return None
-    parts = home.split(".")
-    for module in [parts[0].lstrip("_"), *(".".join(parts[: i + 1]) for i in range(len(parts)))]:
-        if getattr(sys.modules.get(module), name, None) is value:
-            return "os.path" if module == os.path.__name__ else module
-    return None
 
 
 def cant_send(user: str, name: str, value: object, advice: str) -> InvalidError:

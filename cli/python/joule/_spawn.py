@@ -20,7 +20,7 @@ from ._calls import Call
 from ._classes import loaded_classes
 from ._errors import JouleError, RemoteError
 from ._flags import Value, flags, items_of, login_of, only
-from ._globals import Variables
+from ._leaks import Variables
 from ._options import MapOptions, RunOptions, StopOptions, WaitOptions
 from ._output import harmless, show
 from ._pool import Pool, Request

@@ -3,6 +3,7 @@
 import codecs
 import collections
 import contextlib
+import hashlib
 import json
 import math
 import os
@@ -24,6 +25,7 @@ from ._protocol import FAILURE, NOTE, RESULT, failure_line, line_of
 
 OUTPUT_SECONDS = 0.1  # between two deliveries of a call's output
 GRACE_SECONDS = 1  # for a call that nobody waits for, before its process is killed
+SHA256_PREFIX = bytes.fromhex("3031300d060960864801650304020105000420")
 BACKLOG_BYTES = 8 << 20  # of output that no call has delivered yet
 
 
@@ -202,6 +204,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         request = self.rfile.read(int(self.headers["Content-Length"]))
         self._has_begun = False
+        if request.startswith(protocol.PICKLED.encode()) and not is_signed(request, self.headers["Joule-Signature"]):
+            self._respond(
+                "403 Forbidden", "text/plain", b"only the program that has started it may send a worker pickles"
+            )
+            return
         child = self.server.child
         if not child.has_started:
             self._finish(child.explain_end())
@@ -280,6 +287,15 @@ class Handler(BaseHTTPRequestHandler):
         head = f"HTTP/1.1 200 OK\r\nContent-Type: {protocol.LINES_TYPE}\r\nTransfer-Encoding: chunked\r\n\r\n"
         self.wfile.write(b"%s%x\r\n%s\r\n%s" % (b"" if self._has_begun else head.encode(), len(lines), lines, end))
         self._has_begun = True
+
+
+def is_signed(request: bytes, signature: str | None) -> bool:
+    """Verify as RFC 8017, 8.2.2 does. A shared secret wouldn't do, since each of the job's hosts would know it."""
+    modulus = int(os.environ.get(protocol.SIGNER_VARIABLE, "0"), 16)
+    if not modulus or not re.fullmatch("[0-9a-f]{512}", signature or ""):
+        return False
+    digest = b"\0" + SHA256_PREFIX + hashlib.sha256(request).digest()
+    return pow(int(str(signature), 16), 65537, modulus).to_bytes(256, "big") == b"\0\1" + digest.rjust(254, b"\xff")
 
 
 def send_request(call: socket.socket, request: bytes) -> None:

@@ -1,32 +1,29 @@
-"""How arguments, results and globals travel: as JSON, with a tag such as {"$set": [1]} for what JSON lacks.
+"""How results and most arguments travel: as JSON, with a tag such as {"$set": [1]} for what JSON lacks.
 
 Results come from a stranger's machine, so decoding them must never run code. That rules out pickle.
 """
 
 import argparse
 import base64
-import builtins
 import collections
 import datetime
 import decimal
 import enum
 import fractions
-import functools
 import json
 import math
 import pathlib
-import pkgutil
 import re
 import sys
 import types
 import uuid
 import zoneinfo
-from collections.abc import Callable, ItemsView, KeysView, Mapping, ValuesView
+from collections.abc import Callable, ItemsView, KeysView, ValuesView
 from operator import index
 from typing import Any
 
 from . import _arrays
-from ._classes import has_only_attributes, is_definition, is_named_tuple, is_own, key_of, unwrap
+from ._classes import has_only_attributes, is_named_tuple, is_own, key_of
 from ._output import warn
 
 FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, set, dict, collections.Counter)}
@@ -89,16 +86,26 @@ BUILDERS = {f"${kind.__name__}": build for kind, (_, build) in STANDARD.items()}
 class Encoder:
     """Turns values into JSON values. With floats_as_text, `joule map --tolerance` can compare the numbers of arrays."""
 
-    def __init__(self, floats_as_text: bool = False):
+    def __init__(self, floats_as_text: bool = False, is_exact: bool = False):
+        """With is_exact, it raises TypeError for whatever would arrive changed."""
         self._floats_as_text = floats_as_text
+        self._seen: dict[int, Any] | None = {} if is_exact else None
         self.definitions: dict[str, Any] = {}
-        """The classes and functions that the values name."""
+        """The classes that the values name."""
+        self.changed: set[str] = set()
+        """The types that arrive as others."""
 
     def encode(self, value: Any, keep_tuples: bool = False) -> Any:
         """Release 0.6 promises that tuples become lists, wherever it accepts them."""
         kind = pathlib.Path if isinstance(value, pathlib.Path) else type(value)
         if value is None or kind in (str, int, bool) or (kind is float and math.isfinite(value)):
             return value
+        if self._seen is not None and (kind in (list, dict) or not is_immutable(value)):
+            if id(value) in self._seen or kind in (bytearray, Row):
+                raise TypeError("it needs a pickle")
+            self._seen[id(value)] = value
+        if kind is tuple and not keep_tuples:
+            self.changed.add("tuple")
         if kind is list or (kind is tuple and not keep_tuples):
             return [self.encode(item, keep_tuples) for item in value]
         if kind is dict and all(type(key) is str and not key.startswith("$") for key in value):
@@ -116,7 +123,14 @@ class Encoder:
             if kind in (set, frozenset):  # their order differs between processes, and a map must resume
                 parts.sort(key=json.dumps)
             return {tagged[0]: parts}
+        self._note_change(kind)
         return self.encode(plain(value), keep_tuples)
+
+    def _note_change(self, kind: type) -> None:
+        if self._seen is not None:
+            raise TypeError("it needs a pickle")
+        if is_own(kind.__module__):
+            self.changed.add(kind.__name__)
 
     def _split(self, kind: type, value: Any) -> tuple[str, Any] | None:
         if kind in STANDARD:
@@ -128,26 +142,21 @@ class Encoder:
         if kind.__module__ == "torch.return_types":
             return "$row", [kind.__name__, value.__match_args__, *value]
         if is_named_tuple(kind) and not is_known_by_name(kind):  # such as the rows of itertuples()
+            self._note_change(tuple)
             return "$row", [kind.__name__, value._fields, *value]
         if is_named_tuple(kind):
             return "$record", [self._key(kind), *value]
-        is_named = is_definition(unwrap(value)) or getattr(value, "__self__", None) is builtins
-        if is_named and value.__name__.isidentifier() and not isinstance(value, types.MethodType):
-            return "$name", [self._key(value)]
         if has_only_attributes(kind):
             return "$object", [self._key(kind), attributes_of(value)]
         return _arrays.split(value, self._floats_as_text)
 
-    def _key(self, definition: Any) -> str:
-        key = key_of(unwrap(definition))
-        add_definitions(self.definitions, {key: definition})
-        return key
+    def _key(self, kind: type) -> str:
+        self.definitions[key_of(kind)] = kind
+        return key_of(kind)
 
 
-def add_definitions(known: dict[str, Any], more: Mapping[str, Any]) -> None:
-    for key, definition in more.items():
-        if known.setdefault(key, definition) is not definition and not isinstance(definition, type):
-            raise TypeError(f"several functions named {definition.__name__} can't be sent: pass their data instead")
+def is_immutable(value: Any) -> bool:
+    return isinstance(value, bytes | float | tuple | enum.Enum) or (type(value) in STANDARD and bool(value.__hash__))
 
 
 def is_known_by_name(kind: type) -> bool:
@@ -198,10 +207,8 @@ def decode(value: Any, find: Callable[[str], Any] = lambda _: None) -> Any:
             return iter(items)
         case "$array", dict(array):
             return _arrays.array_of(**array)
-        case "$row", list([name, fields, *items]):
-            return row_class(name, fields)._make(items) if find is pkgutil.resolve_name else Row(fields, items)
-        case "$name", list([str(key)]) if find is pkgutil.resolve_name:
-            return find(key)
+        case "$row", list([_, fields, *items]):
+            return Row(fields, items)
         case "$enum" | "$record" | "$object", list([str(key), *parts]):
             return build(tag, key, find(key), parts)
         case _, list(parts) if tag in BUILDERS:
@@ -216,16 +223,6 @@ class Row(list[Any]):
         super().__init__(items)
         self._fields = tuple(fields)
         vars(self).update((name, item) for name, item in zip(fields, items, strict=True) if not name.startswith("_"))
-
-
-@functools.cache
-def row_class(name: str, fields: tuple[str, ...]) -> Any:
-    return collections.namedtuple(name, fields, rename=True)
-
-
-def load(text: str | bytes) -> Any:
-    """Decode what the user has sent. Only a worker calls this, since it imports whatever the text names."""
-    return decode(json.loads(text), pkgutil.resolve_name)
 
 
 def build(tag: str, key: str, kind: Any, parts: list[Any]) -> Any:

@@ -20,8 +20,11 @@ from ._classes import key_of
 from ._errors import NO_NESTED_CALLS
 from ._install import install, prepend_path, run
 from ._origins import REMOTE_METHODS
+from ._output import warn
+from ._plain import keeps_tuples
 from ._protocol import CONCURRENCY_VARIABLE, GENERATED_MODULE, NOTE, RESULT, SETTINGS_FILE, failure_line, line_of
-from ._values import Encoder, encode, load
+from ._restore import load
+from ._values import Encoder
 
 
 def prepare(settings: dict[str, Any], cache: Path, needs_setup: bool) -> Any:
@@ -57,8 +60,18 @@ class Call:
         self.streams = self.has_returned = False
         self.items: list[Any] = []
         """What a generator has yielded, unless it streams."""
-        self.encode: Callable[[Any], Any] = lambda value: encode(value, is_checked)
+        self.keeps_tuples = False
+        self.encode: Callable[[Any], Any] = self._encode
+        self._is_checked = is_checked
         self._sent = 0
+
+    def _encode(self, value: Any) -> Any:
+        encoder = Encoder(self._is_checked)
+        encoded = encoder.encode(value, self.keeps_tuples)
+        for name in sorted(encoder.changed):
+            advice = "a list. To keep it, annotate the result as a tuple" if name == "tuple" else "its built-in type"
+            warn(f"a {name} in a result arrives as {advice}")
+        return encoded
 
     def send(self, line: bytes) -> None:
         for stream in (sys.stdout, sys.stderr):
@@ -155,6 +168,7 @@ class Worker:
     def _run(self, call: Call, args: list[Any], kwargs: dict[str, Any], method: str = "", streams: bool = False) -> Any:
         call.streams = streams and not self._is_checked
         function = getattr(self._target, method) if method else self._target
+        call.keeps_tuples = keeps_tuples(function, in_result=True)
         result = function(*args, **kwargs)
         if inspect.isawaitable(result):
             result = self._wait_for(call.unless_abandoned(result))

@@ -4,9 +4,11 @@ import asyncio
 import functools
 import inspect
 import itertools
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 LOOP = asyncio.new_event_loop()
+THREAD = ThreadPoolExecutor(1)  # a notebook's own loop is running
 
 
 class Function:
@@ -21,10 +23,10 @@ class Function:
 
     def remote(self, *args: Any, **kwargs: Any) -> Any:
         result = self.local(*args, **kwargs)
-        return LOOP.run_until_complete(result) if inspect.iscoroutine(result) else result
+        return THREAD.submit(LOOP.run_until_complete, result).result() if inspect.iscoroutine(result) else result
 
-    async def remote_async(self, *args: Any) -> Any:
-        result = self.local(*args)
+    async def remote_async(self, *args: Any, **kwargs: Any) -> Any:
+        result = self.local(*args, **kwargs)
         return await result if inspect.iscoroutine(result) else result
 
     def map(self, *iterables: Any, **_: Any) -> Any:

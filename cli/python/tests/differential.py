@@ -13,35 +13,45 @@ import textwrap
 from pathlib import Path
 
 HERE = Path(__file__).parent
-TEXT = "".join(path.read_text() for path in sorted(HERE.glob("programs/*.txt")))
-PROGRAMS: dict[str, str] = dict(re.findall(r"(?ms)^=== ([^\n]+)\n(.*?)(?=^=== |\Z)", TEXT))
 
-NOTEBOOK = """
-from IPython.core.interactiveshell import InteractiveShell
-for cell in open("main.py").read().split("# %%"):
-    InteractiveShell.instance().run_cell(cell, store_history=True).raise_error()
-"""
+
+def is_for_this_python(name: str) -> bool:
+    return all(sys.version_info.minor >= int(minor) for minor in re.findall(r", from 3\.(\d+) on", name))
+
+
+def read_programs(pattern: str) -> dict[str, str]:
+    text = "".join(path.read_text() for path in sorted(HERE.glob(pattern)))
+    programs = re.findall(r"(?ms)^=== ([^\n]+)\n(.*?)(?=^=== |\Z)", text)
+    return {name: program for name, program in programs if is_for_this_python(name)}
+
+
+PROGRAMS = read_programs("programs/*.txt")
 
 
 def run(program: str, directory: str = "user", **env: str) -> subprocess.CompletedProcess[str]:
     options = {"image": os.environ.get("IMAGE", "python"), "cpu": 50, "memory": 200, "max": 1}
     prefix = f"import joule\nON = {options}\nremote = joule.function(**ON)\n"
-    command = 'python -c "$NOTEBOOK"' if "# %%" in program else "python main.py"
+    command = f"python '{HERE}/notebook.py'" if "# %%" in program else "python main.py"
     files = f"--- run\n{command}\n--- main.py\n{textwrap.dedent(program)}"
     for name, text in re.findall(r"(?ms)^--- ([^\n]+)\n(.*?)(?=^--- |\Z)", files):
         Path(directory, name).parent.mkdir(parents=True, exist_ok=True)
         Path(directory, name).write_text(prefix + text if re.search(r"@remote|\*\*ON", text) else text)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    env = {**os.environ, "PATH": path, "NOTEBOOK": NOTEBOOK, "IPYTHONDIR": str(Path.cwd()), **env}
+    env = {**os.environ, "PATH": path, "IPYTHONDIR": str(Path.cwd()), "JUPYTER_RUNTIME_DIR": str(Path.cwd()), **env}
     return subprocess.run(["sh", "run"], cwd=directory, env=env, capture_output=True, text=True, timeout=120)
+
+
+def library(name: str) -> str:
+    """Return a directory in which a stand-in has the library's name."""
+    Path(name).mkdir(exist_ok=True)
+    shutil.copy(HERE / f"{name}.py", f"{name}/joule.py")
+    return os.path.abspath(name)
 
 
 def compare(name: str, on_cluster: bool = False) -> None:
     """The home has the variables that the workers get, and the laptop has others."""
-    Path("library").mkdir()
-    shutil.copy(HERE / "at_home.py", "library/joule.py")
     workers = {"CARDS": "2", "API_KEY": "the stored secret", "HOME": os.environ["XDG_CACHE_HOME"]}
-    home = run(PROGRAMS[name], "home", PYTHONPATH=os.path.abspath("library"), PYTHONUNBUFFERED="1", **workers)
+    home = run(PROGRAMS[name], "home", PYTHONPATH=library("at_home"), PYTHONUNBUFFERED="1", **workers)
     assert home.returncode == 0, home.stderr
     assert home.stdout
     away = run(PROGRAMS[name], "laptop", API_KEY="the key of the laptop")
@@ -52,4 +62,5 @@ def compare(name: str, on_cluster: bool = False) -> None:
     else:
         assert re.sub(r"joule: warning: .*\n", "", away.stderr) == home.stderr
     assert ("joule: warning" in away.stderr) == name.endswith("with a warning")
-    assert "key of the laptop" not in "".join(path.read_text() for path in Path().glob(".cache/sent-*/*.py"))
+    sent = [*Path().glob(".cache/sent-*/*.py"), *Path().glob(".cache/sent-*/joule/state/*")]
+    assert not any(b"key of the laptop" in path.read_bytes() for path in sent)

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from signer import MODULUS, signature
+
 sys.set_int_max_str_digits(0)  # the real program passes any number on
 STORE = Path(os.environ["XDG_CACHE_HOME"])
 WORKER = """
@@ -39,6 +41,7 @@ def emit(event: str, **fields: object) -> None:
 
 def start_worker(stack: contextlib.ExitStack) -> int:
     env = {"PATH": os.environ["PATH"], "JOULE_FUNCTION_CONCURRENCY": flag("concurrency")[0], "HOME": str(STORE)}
+    env["JOULE_FUNCTION_SIGNER"] = f"{MODULUS:x}"
     env |= dict(text.split("=", 1) for text in flag("env"))
     env |= {name.partition("=")[0]: "the stored secret" for name in flag("secret")}
     directory = STORE / flag("volume")[-1].partition("@")[2].partition(":")[0]
@@ -55,7 +58,8 @@ def ask(port: int, request: bytes, noted: Callable[[bytes], object], caller: lis
     limit = float((flag("time-limit") or ["60s"])[0][:-1])
     while True:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as connection:
-            connection.request("POST", "/", request.strip())
+            headers = {"Joule-Signature": signature(request.strip())} if request.startswith(b"pickle:") else {}
+            connection.request("POST", "/", request.strip(), headers)
             if select.select([connection.sock, *caller], [], [], limit)[0] != [connection.sock]:
                 return {"error": "no result within the time limit"}
             response = connection.getresponse()

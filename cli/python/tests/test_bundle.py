@@ -52,6 +52,12 @@ def sent(directory: Path) -> set[str]:
     return {name for name in names if not name.startswith("joule")}
 
 
+def state_of(directory: Path) -> list[Path]:
+    files = list(directory.glob("joule/state/*"))
+    assert files
+    return files
+
+
 def test_a_script_sends_only_what_the_function_uses() -> None:
     script = """
         import os.path, xml.dom.minidom
@@ -86,7 +92,7 @@ def test_a_script_sends_only_what_the_function_uses() -> None:
     directory = bundle(script, {**files, "lazy.py": "ONE = 1", "private.py": ""})
     assert json.loads(call(directory)) == [6, 1, 2, 1, 4, "b", "d", "a"]
     assert sent(directory) == {"helper.py", "pkg/two.py", "lazy.py"}
-    assert "hunter2" not in (directory / "joule_function.py").read_text()
+    assert all(b"hunter2" not in path.read_bytes() for path in [directory / "joule_function.py", *state_of(directory)])
 
 
 def test_a_module_is_sent_as_it_is() -> None:
@@ -190,9 +196,6 @@ def test_only_a_change_of_the_function_changes_its_fingerprint() -> None:
     [
         ("import threading\nm = threading.Event()\nm.set()\n@send\ndef work(n): return m", "work uses m, a Event that"),
         ("m = [open(__file__)]\ndef h(): return m\n@send\ndef work(n): return h()", "h uses m, a list that can't"),
-        ("h, _ = lambda: 1, 0\n@send\ndef work(n): return h()", "work uses h, a function .* with def"),
-        ("def g(): pass\nh, _ = functools.cache(g), 0\n@send\ndef work(n): return h()", "work uses h, .* with @"),
-        ("R = 1\n@send\ndef work(n, r=R): pass\nR = 2", "work uses R, .* has changed"),
         ("exec('def h(): pass')\n@send\ndef work(n): return h()", "work uses h, .*source"),
     ],
 )

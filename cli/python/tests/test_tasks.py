@@ -14,9 +14,11 @@ from typing import Any
 
 import pytest
 from differential import run
+from signer import MODULUS, signature
 
 import joule
 from joule._classes import loaded_classes
+from joule._pool import request_of
 from joule._results import result_of
 from joule._spawn import read_result, record_of
 
@@ -95,6 +97,44 @@ def work(day: "date", then="answer"):
     assert "Request is no dataclass" in Path("log").read_text()
 
 
+def test_a_worker_unpickles_only_what_its_program_has_signed() -> None:
+    request = request_of([bytearray(1)], {}).line
+    other = request_of([bytearray(2)], {}).line
+    task = task_of("@remote\ndef work(data): return len(data)")
+    task["env"]["JOULE_FUNCTION_SIGNER"] = f"{MODULUS:x}"
+    command = [sys.executable, "-c", SERVER.replace("AppSupervisor", "Supervisor")]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, **task) as server:
+        try:
+            assert server.stdout
+            port = int(server.stdout.readline())
+            assert ask(port, request, headers={"Joule-Signature": signature(request.encode())}) == (200, "1")
+            for wrong in [signature(other.encode()), "", "0" * 512, "1", "f" * 512, "-" + "1" * 511]:
+                assert ask(port, request, headers={"Joule-Signature": wrong})[0] == 403
+            assert ask(port, request)[0] == 403
+            assert "JSONDecodeError" in ask(port, " " + request)[1]
+        finally:
+            server.kill()
+
+
+def test_an_app_unpickles_nothing() -> None:
+    request = request_of([bytearray(1)], {}).line
+    with serve("@remote\ndef work(data): return len(data)") as port:
+        assert ask(port, request, "/secret", headers={"Joule-Signature": signature(request.encode())})[0] == 403
+        assert ask(port, request)[0] == 400
+
+
+@pytest.mark.parametrize(("hint", "kind"), [("tuple[int, int]", "tuple"), ("list", "list")])
+def test_an_app_says_whether_it_takes_tuples(hint: str, kind: str) -> None:
+    program = f"""
+import joule._function
+joule._function.deploy = lambda pool, facts, *_: print("tuple" if facts["tuples"] else "list")
+@remote
+def work(cell: {hint}): ...
+work.deploy()
+"""
+    assert run(program).stdout == f"{kind}\n"
+
+
 CACHED = "import functools\n@functools.lru_cache(1)\ndef model(path='/default'): open(path)\n"
 TIMED = "def timed(inner): return functools.wraps(inner)(lambda: inner())\n"
 SLEEPER = """
@@ -138,12 +178,8 @@ def test_a_call_of_the_library_ends_at_the_time_limit_without_the_gateway() -> N
         (CACHED + "import sys\n@remote\ndef work(): sys.path.append('/a'), model()", "such as warm_up="),
         (CACHED + "import os\n@remote\ndef work(): model(os.environ['UNSET'])", "KeyError: 'UNSET'"),
         (CACHED + "C = {'a': 'b'}\n@remote\ndef work(): model('/{}'.format(C.get('a')))", "'/b'"),
-        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "follows"),
-        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "follows"),
         (CACHED + "C, K = {}, 'a'\n@remote\ndef work():\n  print()\n  model(C.get(K, '/b'))", "'/b'"),
         (CACHED + "import os\nK = 'A'\n@remote\ndef work(): model(os.environ.get(K, '/b'))", "'/b'"),
-        (CACHED + "@remote\ndef work(a):\n  if a: return model('/branch')", "'/branch'"),
-        (CACHED + "@remote\ndef work():\n  try: model()\n  except OSError: raise", "'/default'"),
         (CACHED + "def helper(a): model()\n@remote\ndef work(a): list(map(helper, a))", "'/default'"),
         ("@remote\ndef work(a):\n  print(a)\n  import nosuch", "No module named 'nosuch'"),
         (CACHED + "@remote\ndef work(loop): loop.run_in_executor(None, model, '/b')", "'/b'"),
@@ -151,8 +187,6 @@ def test_a_call_of_the_library_ends_at_the_time_limit_without_the_gateway() -> N
         ("M = None\n@remote\ndef work():\n  global M\n  if M is None: M = open('/b')", "'/b'"),
         ("M = None\ndef get():\n  global M\n  if not M: M = open('/b')\n@remote\ndef work(): get()", "'/b'"),
         ("M = None\ndef fill(): open('/b')\n@remote\ndef work():\n  global M\n  if M is None: fill()", "'/b'"),
-        ("M = None\n@remote\ndef work(id):\n  global M\n  if M is None: M = id", "only during a call: id"),
-        ("M = None\n@remote\ndef work(a):\n  global M; b = 1\n  if not M: a += 1; b += 1", "during a call: a, b"),
         (CACHED + "def helper(): model()\n@remote\ndef work(): helper()", "'/default'"),
         (CACHED + "A, B = '/a', '/b'\n@remote\ndef work(A=A): model(A), model(path=B)", "'/b'"),
         ("from functools import cache\n@cache\ndef model(): open('/no')\n@remote\ndef work(): model()", "'/no'"),
@@ -165,6 +199,25 @@ def test_a_version_that_cannot_start_opens_no_port(program: str, cause: str) -> 
     assert cause in Path("log").read_text()
 
 
+@pytest.mark.parametrize(
+    ("program", "cause"),
+    [
+        (CACHED + "import sys\n@remote\ndef work():\n  if sys.path: sys.path.append('a')\n  model()", "follows"),
+        (CACHED + "import sys\n@remote\ndef work(a):\n  if a: sys.path.append(a)\n  model()", "follows"),
+        (CACHED + "@remote\ndef work(a):\n  if a: return model('/branch')", "FileNotFoundError"),
+        (CACHED + "@remote\ndef work():\n  try: return model()\n  except OSError: raise", "FileNotFoundError"),
+        ("M = None\n@remote\ndef work(id):\n  global M\n  if M is None: M = id", "only during a call: id"),
+        ("M = None\n@remote\ndef work(a):\n  global M; b = 1\n  if not M: a += 1; b += 1", "during a call: a, b"),
+        (CACHED + "def helper(): model()\n@remote\ndef work(a):\n  if a: helper()", "FileNotFoundError"),
+        (CACHED + "STATS = {}\n@remote\ndef work():\n  STATS['calls'] = 1\n  model()", "follows"),
+    ],
+)
+def test_a_doubtful_loader_is_skipped_with_a_warning(program: str, cause: str) -> None:
+    with serve(program) as port:
+        assert port
+    assert re.search(f"warning: .* is left to .*{cause}", Path("log").read_text())
+
+
 def test_the_text_of_an_annotation_sends_no_global() -> None:
     program = """
 from typing import Annotated
@@ -175,6 +228,7 @@ def work(text: Annotated[str, "one token"] = ""):
 """
     with serve(program) as port:
         assert "of the laptop" not in Path("in/joule_function.py").read_text()
+        assert not any(b"of the laptop" in path.read_bytes() for path in Path().glob("in/joule/state/*"))
         assert ask(port, "") == (200, "1")
 
 
@@ -248,28 +302,34 @@ def test_a_warm_up_call_fails_where_later_calls_would(statement: str, concurrenc
         assert bool(port) == serves
 
 
+LOADED_EARLY = '["base", true]'
+
+
 @pytest.mark.parametrize(
-    ("statements", "serves"),
+    ("statements", "answer"),
     [
-        ("print(text); words = text.split(); words.sort(); return same(load())", True),
-        ("same(text); return load()", True),
-        ("global LAZY\n  if LAZY is None: LAZY = load.__wrapped__()\n  return LAZY", True),
-        ("global LAZY; import copy\n  if not LAZY: a = load(); LAZY = lambda: copy.copy(a)\n  return LAZY()", True),
-        ("with tempfile.TemporaryFile(): return load()", True),
-        ("if text:\n    for _ in text: cached_tune()\n  return [CONFIG['name'], True]", True),
-        ("try: pass\n  except OSError: cached_tune()\n  return [CONFIG['name'], True]", True),
-        ("match text:\n    case 'a': cached_tune()\n  return [CONFIG['name'], True]", True),
-        ("if text: cached_tune()\n  return [CONFIG['name'], True]", True),
-        ("loaded = load(); tune(); import json; return loaded", True),
-        ("import reader; return reader.proxy() if text else load()", True),
-        ("CONFIG['name'] = 'tuned'; return load()", False),
-        ("global CONFIG; CONFIG = {'name': 'tuned'}; return load()", False),
-        ("tune(); return load()", False),
-        ("with contextlib.chdir('/'): return load()", False),
-        ("os.environ['NAME'] = 'tuned'; import reader", False),
+        ("print(text); words = text.split(); words.sort(); return same(load())", LOADED_EARLY),
+        ("same(text); return load()", LOADED_EARLY),
+        ("global LAZY\n  if LAZY is None: LAZY = load.__wrapped__()\n  return LAZY", LOADED_EARLY),
+        (
+            "global LAZY; import copy\n  if not LAZY: a = load(); LAZY = lambda: copy.copy(a)\n  return LAZY()",
+            LOADED_EARLY,
+        ),
+        ("with tempfile.TemporaryFile(): return load()", LOADED_EARLY),
+        ("if text:\n    for _ in text: cached_tune()\n  return [CONFIG['name'], True]", LOADED_EARLY),
+        ("try: pass\n  except OSError: cached_tune()\n  return [CONFIG['name'], True]", LOADED_EARLY),
+        ("match text:\n    case 'a': cached_tune()\n  return [CONFIG['name'], True]", LOADED_EARLY),
+        ("if text: cached_tune()\n  return [CONFIG['name'], True]", LOADED_EARLY),
+        ("loaded = load(); tune(); import json; return loaded", LOADED_EARLY),
+        ("import reader; return reader.proxy() if text else load()", LOADED_EARLY),
+        ("CONFIG['name'] = 'tuned'; return load()", '["tuned", false]'),
+        ("global CONFIG; CONFIG = {'name': 'tuned'}; return load()", '["tuned", false]'),
+        ("tune(); return load()", '["tuned", false]'),
+        ("with contextlib.suppress(): return load()", '["base", false]'),
+        ("os.environ['NAME'] = 'tuned'; import reader", "null"),
     ],
 )
-def test_a_loader_never_runs_without_what_prepares_it(statements: str, serves: bool) -> None:
+def test_a_loader_never_runs_without_what_prepares_it(statements: str, answer: str) -> None:
     program = f"""
 import contextlib, functools, os, tempfile
 CONFIG, LAZY = {{"name": "base"}}, None
@@ -287,9 +347,9 @@ def work(text=""):
     Path("user/reader.py").write_text("import xmlrpc.client\nproxy = xmlrpc.client.ServerProxy('http://unused')")
     with serve(program) as port:
         Path("in/serving").touch()
-        assert bool(port) == serves, Path("log").read_text()
-        assert not serves or ask(port, "") == (200, '["base", true]')
-    assert serves or "can't be tried alone" in Path("log").read_text()
+        assert port, Path("log").read_text()
+        assert ask(port, "") == (200, answer)
+    assert ("left to the first call" in Path("log").read_text()) == (answer != LOADED_EARLY)
 
 
 def test_a_server_from_setup_outlives_the_functions_process() -> None:

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 from differential import run
 
-from joule._globals import could_hold, text_of
+from joule._leaks import has_credential, readable
 from joule._output import WorkerLog
+from joule._pickles import Packed
 from joule._protocol import READY
 
 pytestmark = pytest.mark.usefixtures("one_host")
@@ -212,13 +213,18 @@ def test_pip_wins_over_the_image_and_follows_its_requirements() -> None:
         ("def X(): work.map([])", "work.map fails on a worker"),
         ("class X: model = os.getenv('LOCAL')", "variables LOCAL"),
         ("X = os.environ.setdefault('SET_HERE', '1') and 1", "variables SET_HERE"),
-        ("class X: pass\nsetattr(X, 'rate', 1)", "miss its X"),
+        ("import random as X\nsetattr(X, 'rate', 1)", "miss its X"),
         ("from random import seed\nX = 1\nseed(1)", "miss its seed"),
         ("X = 'out'\nos.makedirs(X)", "miss its directory X"),
         ("X = os.path.basename(os.getcwd())", "X comes from os.getcwd"),
         ("class M:\n  def encode(self, n): return n\nm = M()\nX = m.encode(os.name)", "X comes from"),
         ("@remote\ndef X(): yield\nfor _ in X.remote(): list(X.remote())", "unfinished generator"),
-        ("class X: pass\nX.rate = 1", "miss its X.rate"),
+        ("import random as X\nX.rate = 1", "miss its X.rate"),
+        ("import random\nX = random.Random(1)", "draw the same numbers"),
+        ("import numpy\nX = [numpy.random.default_rng(1)]\nX[0].random()", "all draw the same numbers"),
+        ("def make():\n  n = os.cpu_count()\n  return lambda: n\nX = [make()]", "comes from os.cpu_count"),
+        ("class A: pass\nX = A()\nclass A: pass", "A was defined again"),
+        ("import own as X\nX.DONE.set()", "own.DONE, without the changes"),
         ("X = 'main.py'", "stay on this machine: main.py"),
         ("X = os.cpu_count()\nshards = range(X)", "X comes from os.cpu_count"),
         ("DATA = 'x' * 20_000\nX = len(DATA) // os.cpu_count()", "X comes from os.cpu_count"),
@@ -226,7 +232,8 @@ def test_pip_wins_over_the_image_and_follows_its_requirements() -> None:
     ],
 )
 def test_a_difference_is_named(script: str, warning: str) -> None:
-    program = f"import os, subprocess\n{script}\n@remote\ndef work(): X\nwork._pool.bundle({{}}, {{}})"
+    program = f"import os, subprocess\n{script}\n@remote\ndef work(): X.DONE\nwork._pool.bundle({{}}, {{}})"
+    program += "\n--- own.py\nimport threading\nDONE = threading.Event()"
     assert re.search(f"joule: warning: .*{warning}", succeed(program, LOCAL="1").stderr)
 
 
@@ -259,17 +266,15 @@ def test_a_secret_never_leaves(script: str, argument: str) -> None:
 @pytest.mark.parametrize(
     "script",
     [
-        "X = random.Random()\n# %%\n%time X.seed(5)",
-        "X = random.Random()\nclass Trainer:\n  def fit(self): X.seed(5)\nTrainer().fit()",
-        "X = random.Random()\nwork.remote()\nX.seed(5)",
-        "X = random.Random()\nwork()",
-        "def make(k): return lambda: k\nK = 2\nX = make(K)\nK = 5",
-        "def make(k):\n  def g(): return k\n  return g\nX = [make(1)]\nX.append(make(2))",
-        "import collections\nX = collections.defaultdict(lambda: 5)\nX[1] = 2",
+        "X = threading.Event()\n# %%\n%time X.set()",
+        "X = threading.Event()\nclass Trainer:\n  def fit(self): X.set()\nTrainer().fit()",
+        "X = threading.Event()\nwork.remote()\nX.set()",
+        "X = threading.Event()\nwork()",
+        "def make(k): return [k, threading.Lock()]\nK = 2\nX = make(K)\nK = 5",
     ],
 )
 def test_an_object_that_would_lose_its_state_is_refused(script: str) -> None:
-    done = run(f"import random\n@remote\ndef work(): X\n{script}\nwork.remote()")
+    done = run(f"import threading\n@remote\ndef work(): X\n{script}\nwork.remote()")
     assert "InvalidError: work uses X" in done.stderr
 
 
@@ -306,7 +311,7 @@ def test_a_configuration_may_share_words_with_a_secret(key: str) -> None:
 def test_a_stored_password_is_refused(key: str, part: str) -> None:
     script = f"import os\nX = []\nsame = X\nsame.append(os.environ['KEY']{part})"
     done = run(f"{script}\n@joule.function(**ON, secret='KEY')\ndef work(): X\nwork.remote()", KEY=key)
-    assert "X contains a part of this machine's KEY" in done.stderr
+    assert "X contains all or part of this machine's KEY" in done.stderr
 
 
 def test_a_part_of_a_secret_is_found_in_usual_encodings() -> None:
@@ -321,8 +326,9 @@ def test_a_part_of_a_secret_is_found_in_usual_encodings() -> None:
         base64.b64encode(part),
         {"Authorization": f"Basic {base64.b64encode(part).decode()}"},
     ]:
-        assert could_hold(text_of(value), secret)
-    assert not any(could_hold(text_of(value), secret) for value in [True, 12, "live", {"mode": "production"}])
+        assert has_credential(readable(Packed(value).data), secret)
+    for harmless in [True, 12, "live", {"mode": "production"}, "sentence-transformers/all-MiniLM-L6-v2" * 2]:
+        assert not has_credential(readable(Packed(harmless).data), secret)
 
 
 def test_a_cell_that_runs_again_keeps_the_fingerprint() -> None:
@@ -354,3 +360,96 @@ def test_a_value_is_kept_if_the_worker_cannot_compute_it() -> None:
     """
     assert succeed(program).stdout == "8\n"
     assert "BATCH keeps the value from your machine" in Path(".cache/log").read_text()
+
+
+def test_settings_without_a_secret_are_sent() -> None:
+    program = """
+        import json, os
+        def load():
+            assert os.environ["KEY"]
+            return json.load(open("settings.json"))
+        SETTINGS = load()
+        @joule.function(**ON, secret="KEY")
+        def work():
+            return SETTINGS["batch"]
+        print(work.remote())
+        --- settings.json
+        {"model": "sentence-transformers/all-MiniLM-L6-v2", "batch": 32}
+    """
+    assert succeed(program, KEY="made-up-" + "QZ" * 14).stdout == "32\n"
+
+
+CLIENT = """
+--- site-packages/client.py
+import os
+__version__ = "%s"
+class Client:
+    def __init__(self):
+        self.key = os.environ.get("MY_KEY")
+"""
+
+
+@pytest.mark.parametrize(
+    ("script", "outcome"),
+    [
+        ("X = Client()\nwork.remote()", "each worker creates its own X"),
+        ("X = Client()\nX.retries = 2\nwork.remote()", "InvalidError: X contains"),
+        ("X = 1\nwork.remote(Client())", "InvalidError: an argument contains"),
+        ("X = 1\nlist(work.map([Client()]))", "InvalidError: an argument contains"),
+        ("import own as X\nwork.remote()", r"each worker computes its own own.key.*\$MY_KEY"),
+    ],
+)
+def test_a_client_that_has_read_a_key_by_itself_stays_here(script: str, outcome: str) -> None:
+    head = "import sys\nsys.path.append('site-packages')\nfrom client import Client"
+    function = "@joule.function(**ON, secret='MY_KEY')\ndef work(_=0): lambda: X.key"
+    own = "--- own.py\nfrom client import Client\nkey = Client()"
+    assert re.search(outcome, run(f"{head}\n{function}\n{script}\n{own}{CLIENT % 1}", MY_KEY="0123456789").stderr)
+    assert not any(b"0123456789" in path.read_bytes() for path in Path().glob(".cache/sent-*/joule/state/*"))
+
+
+@pytest.mark.parametrize(
+    ("script", "on_worker", "outcome"),
+    [
+        ("X = Client()\nX.a = 1", "class Client: pass", "X may work differently"),
+        ("X = Client()\nX.a = 1", "", "X can't be unpickled"),
+        ("X = Client()", "class Client: pass", "the worker creates its own X"),
+    ],
+)
+def test_both_versions_of_a_package_are_named(script: str, on_worker: str, outcome: str) -> None:
+    Path("client.py").write_text(f"__version__ = '2.0'\n{on_worker}")
+    head = "import sys\nsys.path.append('site-packages')\nfrom client import Client"
+    function = f"@joule.function(**ON, env={{'PYTHONPATH': {os.getcwd()!r}}})\ndef work(): X\nwork.remote()"
+    said = run(f"{head}\n{script}\n{function}{CLIENT % '1.0'}").stderr + Path(".cache/log").read_text()
+    assert re.search(f"{outcome}.*client is 1.0 on your machine and 2.0 on the worker", said), said
+
+
+def test_a_new_closure_needs_no_new_worker() -> None:
+    program = """
+        import os
+        @remote
+        def work(function):
+            return [os.getpid(), function()]
+        pids, results = zip(*(work.remote(lambda: n) for n in range(3)))
+        print(len(set(pids)), results)
+    """
+    assert succeed(program).stdout == "1 (0, 1, 2)\n"
+
+
+def test_a_tuple_without_an_annotation_becomes_a_list_after_a_warning() -> None:
+    done = succeed("@remote\ndef work(pair): return pair + [3], 4\nprint(work.remote((1, 2)), work.remote((1,)))")
+    assert done.stdout == "[[1, 2, 3], 4] [[1, 3], 4]\n"
+    assert re.findall("a tuple in (.*) arrives as a list", done.stderr) == ["the arguments", "a result"]
+
+
+def test_workers_have_their_own_generators_without_a_seed() -> None:
+    program = """
+        import random
+        DICE = random.Random()
+        @remote
+        def draw(_):
+            return DICE.random()
+        print(*draw.map([1]) , *draw.map([2]))
+    """
+    done = succeed(program)
+    assert len(set(done.stdout.split())) == 2
+    assert "with a seed, all workers draw the same numbers" in done.stderr
