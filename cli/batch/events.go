@@ -3,6 +3,7 @@ package batch
 import (
 	"cmp"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/nomad/api"
 
@@ -29,6 +30,8 @@ func (f *follower) outcome() (exit int, err error) {
 	switch {
 	case f.spec.Stdin && f.attempt != nil && (run.Cause == joulev1.RunCauseHostLost || run.Cause == joulev1.RunCauseMoved):
 		return 0, failure(exit, "%s was stopped: its host was lost or drained, and standard input can't be read twice", f.name)
+	case run.Cause == joulev1.RunCauseTimeLimit && time.Since(f.began) >= f.spec.TimeLimit: // an earlier 124 is the command's own
+		return 0, failure(exit, "%s was stopped: %s", f.name, run.Detail)
 	case run.ExitCode != nil && run.State != joulev1.RunStopped:
 		if end := nomad.Termination(taskState(f.verdict.Alloc)); end != nil && end.Signal != 0 {
 			return 0, failure(exit, "%s was stopped by a signal: %v", f.name, syscall.Signal(end.Signal))

@@ -37,6 +37,7 @@ type follower struct {
 	stdin          io.Reader
 	stdout, stderr *spool
 	events         *events.Stream
+	began          time.Time // before the submission, by the wall clock, which goes on while this machine sleeps
 
 	record    *joulev1.Run // what the judge has found so far
 	verdict   runjudge.Verdict

@@ -207,6 +207,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	if err := s.prepareDirs(); err != nil {
 		return 0, &Error{exitInvalid, err}
 	}
+	began := time.Now().Round(0)
 	sub, err := r.submit(ctx, s)
 	if err != nil {
 		return 0, err
@@ -216,7 +217,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	// The follower outlives ctx, to fetch what the command writes while it is stopped.
 	following, leave := context.WithCancel(context.WithoutCancel(ctx))
 	defer leave()
-	f := &follower{submission: sub, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{}),
+	f := &follower{submission: sub, began: began, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{}),
 		stdout: newSpool(following, r.out, func(err error) { abort(writeError("standard output", err)) }),
 		stderr: newSpool(following, r.err, func(err error) { abort(writeError("standard error", err)) })}
 	ended := make(chan struct{})

@@ -147,6 +147,26 @@ func TestRunNeverHidesAFault(t *testing.T) {
 	}
 }
 
+func TestATimeLimitIsAnErrorButTheCommandsOwn124IsNot(t *testing.T) {
+	for limit, wantsError := range map[time.Duration]bool{time.Millisecond: true, time.Hour: false, 0: false} {
+		ended := deadAlloc(1, "run", &api.TaskEvent{Type: api.TaskTerminated, ExitCode: 124})
+		srv := httptest.NewServer(&fakeNomad{allocs: [][]api.AllocationListStub{{ended}}, logs: map[string]string{"main.stdout.0": ""}})
+		t.Cleanup(srv.Close)
+		runner, err := NewAt(&api.Config{Address: srv.URL}, nil, io.Discard, io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		exit, err := runner.Run(t.Context(), &Spec{Name: "j", TimeLimit: limit})
+		failed, isError := errors.AsType[*Error](err)
+		if isError {
+			exit = failed.Exit
+		}
+		if exit != 124 || isError != wantsError {
+			t.Errorf("with a limit of %v: got %d and %v, want 124, and as an error: %t", limit, exit, err, wantsError)
+		}
+	}
+}
+
 func TestSpoolTakesOutputThatNobodyReadsYet(t *testing.T) {
 	r, w := io.Pipe()
 	s := newSpool(t.Context(), w, func(err error) { t.Error(err) })
