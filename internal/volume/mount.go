@@ -77,6 +77,9 @@ const (
 	ResultsPrefix = "run."
 )
 
+// CallSuffix ends the name of the volume with the /out and /checkpoint of a Python call.
+const CallSuffix = ".joule-call"
+
 // IsTemporary reports whether a volume expires with its last snapshot.
 func IsTemporary(name string) bool {
 	return strings.HasPrefix(name, InputPrefix) || strings.HasPrefix(name, ResultsPrefix)

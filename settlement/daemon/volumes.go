@@ -92,6 +92,7 @@ func (p *parts) openVolumes(cfg *Config, sc *server.Config) (err error) {
 	p.volumes.LiveMounts = func(ctx context.Context) (map[string][]string, error) {
 		return volume.InUse(ctx, p.nomad.MetaOfLiveJobs)
 	}
+	p.volumes.Unrecorded = p.runs.Unrecorded
 	p.volumes.CanCompress = p.nomad.state.HostsReadCompressedVolumes
 	sc.Volumes = p.volumes
 	return nil

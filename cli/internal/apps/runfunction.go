@@ -18,12 +18,8 @@ import (
 
 // This file has what runs do for the Python library's .spawn() alone. See docs/internals/functions.md.
 
-const (
-	// callSuffix ends the name of the volume with a call's /out and /checkpoint.
-	callSuffix = ".joule-call"
-	// callResultFile is in /out.
-	callResultFile = ".joule-result"
-)
+// callResultFile is in /out.
+const callResultFile = ".joule-result"
 
 // prepareCall gives a run /out and /checkpoint in the region's bucket. They belong to no directory of this machine.
 func prepareCall(in *frame.Invocation, o *frame.JobOptions) {
@@ -31,10 +27,10 @@ func prepareCall(in *frame.Invocation, o *frame.JobOptions) {
 	o.Env[jobspec.FunctionFactsVariable] = in.CLI.String(functionFlag)
 	o.KeepOutput = true
 	o.ResultDirs = []string{bucket.Out, bucket.Checkpoint}
-	o.Mounts = append(o.Mounts, volume.Mount{Name: newResultsName() + callSuffix, Path: "/" + bucket.Checkpoint, Mode: volume.Results})
+	o.Mounts = append(o.Mounts, volume.Mount{Name: newResultsName() + volume.CallSuffix, Path: "/" + bucket.Checkpoint, Mode: volume.Results})
 }
 
-func isCall(m volume.Mount) bool { return strings.HasSuffix(m.Name, callSuffix) }
+func isCall(m volume.Mount) bool { return strings.HasSuffix(m.Name, volume.CallSuffix) }
 
 // describeCall tells the library of the function that a run calls. The facts come from the job, which no host can change.
 func (r *runRecords) describeCall(name string) error {

@@ -23,7 +23,7 @@ func resultsMount(o *frame.JobOptions) (m volume.Mount, d destination) {
 	m = volume.Mount{Name: newResultsName(), Mode: volume.Results}
 	if isLocalDir(o.Out) {
 		name := filepath.Base(o.Out)
-		if !isPlainName(name) || "."+name == callSuffix {
+		if !isPlainName(name) || "."+name == volume.CallSuffix {
 			name = "results"
 		}
 		m.Name, m.Path, d.Out = m.Name+"."+name, "/"+bucket.Out, o.Out

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"path"
 	"slices"
 	"time"
@@ -123,4 +124,33 @@ func (c *cleaner) removeOldRecords(ctx context.Context, now time.Time) error {
 		}
 	}
 	return nil
+}
+
+// Unrecorded returns those of a namespace's volumes whose runs' records have expired. It gets each one's last save.
+// A record that is missing before either limit is reached doesn't count: a restore may bring it back, and Nomad
+// lists nothing for a token that has lost its rights.
+func (r *Records) Unrecorded(ctx context.Context, namespace string, saved map[string]time.Time) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, roundTimeout)
+	defer cancel()
+	entries, err := r.store.list(ctx, namespace, recordsPath)
+	if err != nil {
+		return nil, err
+	}
+	unrecorded := maps.Clone(saved)
+	if len(entries) < keptMax {
+		maps.DeleteFunc(unrecorded, func(_ string, at time.Time) bool { return time.Since(at) < keepFor })
+	}
+	for _, entry := range entries {
+		if len(unrecorded) == 0 {
+			break
+		}
+		rec, err := r.store.get(ctx, entry)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range rec.mounts() {
+			delete(unrecorded, m.Name)
+		}
+	}
+	return slices.Sorted(maps.Keys(unrecorded)), nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/nomad/api"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -86,6 +87,17 @@ func (r *record) nomadJob() string {
 		return ""
 	}
 	return string(text)
+}
+
+// mounts returns those of the run's job. The record may be nil.
+func (r *record) mounts() volume.Mounts {
+	if r == nil {
+		return nil
+	}
+	var job struct{ Meta map[string]string }
+	_ = json.Unmarshal([]byte(r.nomadJob()), &job)         // a record without its job names no volume
+	mounts, _ := volume.ParseMounts(job.Meta[volume.Meta]) // admission has checked them
+	return mounts
 }
 
 // mayHaveOldDetail reports whether a task event may have changed the run's detail: the progress of a start, or a warning

@@ -403,3 +403,25 @@ func TestASubmissionKeepsANewerNomadsFields(t *testing.T) {
 		t.Error("the field is lost")
 	}
 }
+
+func TestV2_OnlyAnExpiredRecordReleasesItsVolume(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, w *world) {
+		w.submit("j", "run.recorded:/checkpoint:results")
+		w.end("j", exited(0))
+		w.run("j")
+		old := time.Now().Add(-keepFor)
+		saved := map[string]time.Time{"run.recorded": old, "run.old": old, "run.recent": old.Add(time.Hour)}
+		wants := func(when, want string) {
+			t.Helper()
+			if got := strings.Join(testkit.Must(w.Unrecorded(t.Context(), "acme", saved)), " "); got != want {
+				t.Errorf("%s: got %q, want %q", when, got, want)
+			}
+		}
+		wants("with few records", "run.old")
+		for i := len(w.vars); i < keptMax; i++ {
+			name := fmt.Sprint(recordsPath, i)
+			w.vars[name] = &api.Variable{Namespace: "acme", Path: name}
+		}
+		wants("at the limit of records", "run.old run.recent")
+	})
+}

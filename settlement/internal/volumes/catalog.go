@@ -70,6 +70,8 @@ type Store struct {
 	CanCompress func() bool
 	// LiveMounts returns the mounts that jobs need, as values of volume.Meta by namespace.
 	LiveMounts func(context.Context) (map[string][]string, error)
+	// Unrecorded returns those of a namespace's volumes whose runs' records have expired. It gets each one's last save.
+	Unrecorded func(ctx context.Context, namespace string, saved map[string]time.Time) ([]string, error)
 	Log        *slog.Logger
 
 	queues sync.Map // a *queue for each owner

@@ -55,10 +55,12 @@ func (s *Store) cleanUpCatalog(ctx context.Context, owner string, live map[strin
 	var untidy []uint64
 	meter := s.meterOf(owner)
 	meter.forgetExpired()
+	unrecorded := s.unrecordedCalls(ctx, owner)
 	writing, cancel := context.WithTimeout(ctx, cleanUpWriteWait)
 	defer cancel()
 	err := s.update(writing, owner, func(c *catalog) error {
 		c.Downloads = meter.current(c.Downloads)
+		c.releaseResults(unrecorded)
 		seen, untidy = c, c.expire(s.Keep, live[c.Namespace])
 		return nil
 	})
@@ -71,10 +73,31 @@ func (s *Store) cleanUpCatalog(ctx context.Context, owner string, live map[strin
 	return errors.Join(s.tidyAll(ctx, owner, untidy), s.sweep(ctx, owner, seen), s.trimJournal(ctx, owner))
 }
 
+// unrecordedCalls returns the volumes with unread results of Python calls whose records have expired (rule V2).
+// It asks only before the day's sweep, because the answer may take all of the customer's records.
+func (s *Store) unrecordedCalls(ctx context.Context, owner string) []string {
+	c, err := s.load(ctx, owner)
+	if err != nil || c.Swept == today() { // the caller's next step reports the error
+		return nil
+	}
+	saved := c.unreadCalls(s.Keep)
+	if len(saved) == 0 {
+		return nil
+	}
+	names, err := s.Unrecorded(ctx, c.Namespace, saved)
+	if err != nil {
+		s.Log.WarnContext(ctx, "can't read the records of runs, so unread results stay for another day", "error", err)
+		return nil
+	}
+	return names
+}
+
+func today() string { return time.Now().UTC().Format(time.DateOnly) }
+
 // sweep lists all of a customer's objects once a day. A slow request can store its object long after its signature has expired.
 func (s *Store) sweep(ctx context.Context, owner string, seen *catalog) error {
-	today := time.Now().UTC().Format(time.DateOnly)
-	if seen.Swept == today {
+	day := today()
+	if seen.Swept == day {
 		return nil
 	}
 	prefix := s.ownersPrefix(owner)
@@ -104,7 +127,7 @@ func (s *Store) sweep(ctx context.Context, owner string, seen *catalog) error {
 		return err
 	}
 	return s.update(ctx, owner, func(c *catalog) error {
-		c.Swept = today
+		c.Swept = day
 		return nil
 	})
 }

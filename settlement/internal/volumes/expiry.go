@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/joulecloud/joule/internal/bucket"
@@ -109,6 +110,34 @@ func (r *record) unfetchedResults() (last *joulev1.VolumeSnapshot) {
 		return nil
 	}
 	return last
+}
+
+// unreadCalls returns when the unfetched results of Python calls were saved, by volume. It leaves out recent ones,
+// whose records may not be stored yet.
+func (c *catalog) unreadCalls(keep time.Duration) map[string]time.Time {
+	unread := map[string]time.Time{}
+	for _, r := range c.Volumes {
+		last := r.unfetchedResults()
+		saved := time.UnixMilli(last.GetCreatedUnixMs())
+		if last != nil && strings.HasSuffix(r.Name, volume.CallSuffix) && time.Since(saved) > keep {
+			unread[r.Name] = saved
+		}
+	}
+	return unread
+}
+
+// releaseResults lets the results in some volumes expire as if they had been fetched.
+func (c *catalog) releaseResults(names []string) {
+	for _, name := range names {
+		r, err := c.find(name)
+		if err != nil { // the customer has removed it meanwhile
+			continue
+		}
+		if last := r.unfetchedResults(); last != nil {
+			last.UsedUnixMs = max(last.UsedUnixMs, last.CreatedUnixMs)
+			r.Fetching = 0
+		}
+	}
 }
 
 // noteRead postpones a snapshot's expiry. Results stay unfetched after a tentative read.

@@ -191,6 +191,45 @@ func TestV2_ResultsStayUntilTheyAreFetched(t *testing.T) {
 	})
 }
 
+// endCall leaves a run's volume with a result that nobody has read.
+func (w *world) endCall(name string) {
+	task := w.task("attic", name+":/checkpoint:results")
+	host := w.as(acme, task, name)
+	testkit.NoError(w.t, w.write(host, files{"out/.joule-result": "=1"}), host.Close(w.t.Context()))
+	w.standings.Store(task.Lease, Gone)
+}
+
+func TestV2_AnUnreadCallExpiresWithItsRecord(t *testing.T) {
+	inVirtualTime(t, func(w *world) {
+		const unread, halfRead, plain = "run.1.joule-call", "run.2.joule-call", "run.3.out"
+		for _, name := range []string{unread, halfRead, plain} {
+			w.endCall(name)
+		}
+		w.cleanUpAfter(keep / 2) // their records come late
+		w.recorded = []string{unread, halfRead}
+		w.cleanUpAfter(30 * keep)
+		w.cleanUpAfter(cleanUpEvery)
+		w.lists(w.Store, unread+" "+halfRead+" "+plain)
+		if w.lookups != 1 {
+			w.t.Errorf("the records were read %d times, want once a day", w.lookups)
+		}
+
+		w.recorded, w.recordsErr = nil, io.ErrUnexpectedEOF
+		w.cleanUpAfter(keep)
+		w.lists(w.Store, unread+" "+halfRead+" "+plain)
+
+		w.recordsErr = nil
+		testkit.NoError(w.t, w.as(acme, nil, halfRead).BeginFetch(w.t.Context(), 0))
+		w.cleanUpAfter(24 * time.Hour)
+		w.lists(w.Store, halfRead+" "+plain)
+		w.cleanUpAfter(keep)
+		w.cleanUpAfter(time.Hour)
+		if left := testkit.Must(w.load(w.t.Context(), ownerOf(acme))).Volumes; len(left) != 1 || left[0].Name != plain {
+			w.t.Errorf("the catalog has %d volumes, want only %s", len(left), plain)
+		}
+	})
+}
+
 func TestV2_NoCountDropsASnapshotInUse(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		r := &record{}

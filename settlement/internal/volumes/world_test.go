@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -47,6 +48,10 @@ type world struct {
 	quota  uint64
 	live   map[string][]string
 	leases uint64
+
+	recorded   []string // the volumes whose runs have records
+	recordsErr error
+	lookups    int // of records
 
 	hasOldHost bool
 
@@ -107,7 +112,18 @@ func (w *world) newServer() *Store {
 		Client:        func() (*bucket.Client, error) { return &bucket.Client{Key: w.key, Bucket: "lab", Transport: w.s3}, nil },
 		Solvent:       func(_ context.Context, c ledger.Customer) (bool, error) { return c.Name != "broke", nil },
 		LiveMounts:    func(context.Context) (map[string][]string, error) { return w.live, nil },
+		Unrecorded:    w.unrecorded,
 		Standing:      func(_ context.Context, task Task) (Standing, error) { return w.standing(task.Lease), nil }}
+}
+
+func (w *world) unrecorded(_ context.Context, _ string, saved map[string]time.Time) (names []string, _ error) {
+	w.lookups++
+	for name := range saved {
+		if !slices.Contains(w.recorded, name) {
+			names = append(names, name)
+		}
+	}
+	return names, w.recordsErr
 }
 
 func (w *world) standing(lease uint64) Standing {
