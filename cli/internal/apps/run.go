@@ -141,7 +141,9 @@ func runJob(in *frame.Invocation) error {
 		return err
 	}
 	if in.CLI.IsSet(functionFlag) {
-		prepareCall(in, &o)
+		if err := prepareCall(in, &o); err != nil {
+			return err
+		}
 	}
 	o.Events = in.Events
 	o.WhyHeld = func(name string) string { return whyHeld(in, name) }

@@ -3,6 +3,10 @@ package apps
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
+	"os"
+	"path"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/nomad/api"
@@ -10,6 +14,7 @@ import (
 	"github.com/joulecloud/joule/cli/internal/events"
 	"github.com/joulecloud/joule/cli/internal/frame"
 	"github.com/joulecloud/joule/cli/internal/jobspec"
+	"github.com/joulecloud/joule/cli/internal/render"
 	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -22,12 +27,106 @@ import (
 const callResultFile = ".joule-result"
 
 // prepareCall gives a run /out and /checkpoint in the region's bucket. They belong to no directory of this machine.
-func prepareCall(in *frame.Invocation, o *frame.JobOptions) {
+func prepareCall(in *frame.Invocation, o *frame.JobOptions) error {
 	o.Env[jobspec.FunctionVariable] = "1"
 	o.Env[jobspec.FunctionFactsVariable] = in.CLI.String(functionFlag)
 	o.KeepOutput = true
 	o.ResultDirs = []string{bucket.Out, bucket.Checkpoint}
-	o.Mounts = append(o.Mounts, volume.Mount{Name: newResultsName() + volume.CallSuffix, Path: "/" + bucket.Checkpoint, Mode: volume.Results})
+	own := volume.Mount{Name: newResultsName() + volume.CallSuffix, Path: "/" + bucket.Checkpoint, Mode: volume.Results}
+	o.Mounts = append(o.Mounts, own)
+
+	var facts struct{ Resume *string }
+	if err := json.Unmarshal([]byte(in.CLI.String(functionFlag)), &facts); err != nil {
+		return frame.Invalidf("", "--%s: %v", functionFlag, err)
+	}
+	if facts.Resume == nil {
+		return nil
+	}
+	if err := resumeCall(in, o, *facts.Resume, own.Name); err != nil {
+		return fmt.Errorf("resume: %w", err)
+	}
+	return nil
+}
+
+// resumeCall fills a new call's volume from the call with a name.
+func resumeCall(in *frame.Invocation, o *frame.JobOptions, name, into string) error {
+	records, err := dialRuns(in)
+	if err != nil {
+		return err
+	}
+	earlier, err := records.endedCall(name)
+	if err != nil {
+		return err
+	}
+	vs, err := dialVolumesOfRun(in, o)
+	if err != nil {
+		return err
+	}
+	return vs.copyCheckpoint(earlier, into)
+}
+
+// endedCall returns the newest run of a name, if it is a call that has ended.
+func (r *runRecords) endedCall(name string) (*endedRun, error) {
+	if name == "" { // it would mean all runs
+		return nil, frame.Invalidf("", "must be a call's name (got \"\")")
+	}
+	runs, err := r.current(name, true)
+	if err != nil {
+		return nil, err
+	}
+	if len(runs) > 1 {
+		return nil, frame.Invalidf("`joule runs "+name+"` lists their names", "%s means %d runs", name, len(runs))
+	}
+	run := runs[0]
+	var job struct{ Meta map[string]string }
+	_ = json.Unmarshal([]byte(run.NomadJob), &job) // a record without its job names no volume
+	mounts, _ := volume.ParseMounts(job.Meta[volume.Meta])
+	i := slices.IndexFunc(mounts, func(m volume.Mount) bool { return m.Mode == volume.Results && isCall(m) })
+	if i < 0 {
+		return nil, frame.Invalidf("", "%s is a run that .spawn() didn't start", run.Name)
+	}
+	if !run.HasEnded() {
+		return nil, frame.Failf(frame.ExitConflict, "wait for it, or cancel() it", "%s hasn't ended", run.Name)
+	}
+	return &endedRun{name: run.Name, mount: mounts[i], hasSucceeded: run.State == joulev1.RunSucceeded}, nil
+}
+
+// copyCheckpoint stores in a volume what a retry of a call would start with: its /checkpoint, and the /out that belongs
+// to it. The new call gets a copy, so that the earlier one can be read, retried and resumed again.
+func (vs *volumes) copyCheckpoint(earlier *endedRun, into string) error {
+	const hintAnew = "without resume=, the call starts from the beginning"
+	_, sound, err := vs.snapshotsOf(earlier)
+	if err != nil {
+		return err
+	}
+	if sound == nil {
+		return frame.Failf(frame.ExitNotFound, hintAnew, "the checkpoint of %s has expired, was removed, or was never saved", earlier.name)
+	}
+	_ = os.MkdirAll(vs.in.Deps.CacheDir, 0o700)                // the next step reports an error
+	stage, err := os.MkdirTemp(vs.in.Deps.CacheDir, "resume-") // /tmp may be in memory
+	if err != nil {
+		return err
+	}
+	defer func() { _ = os.RemoveAll(stage) }()
+
+	vs.in.Hint("copying the checkpoint of %s through this machine: %s", earlier.name, render.BytesShown(sound.Bytes))
+	omitted := path.Join(bucket.Out, callResultFile)
+	if earlier.hasSucceeded { // finished results don't reach another run (rule B4)
+		omitted = bucket.Out
+	}
+	files := &volume.Copy{Dir: stage, IsTaskRoot: true, Skip: func(name string) bool { return strings.HasPrefix(name+"/", omitted+"/") }}
+	_, err = vs.get(earlier.at(sound), files)
+	if lacksFiles(err) {
+		return err
+	}
+	if err != nil {
+		vs.in.Hint("%v", err)
+	}
+	if !slices.ContainsFunc(files.Names, func(name string) bool { return strings.HasPrefix(name, bucket.Checkpoint+"/") }) {
+		return frame.Failf(frame.ExitNotFound, hintAnew, "%s has saved nothing in /checkpoint", earlier.name)
+	}
+	_, err = vs.put(into, "the checkpoint", &volume.Copy{Dir: stage})
+	return err
 }
 
 func isCall(m volume.Mount) bool { return strings.HasSuffix(m.Name, volume.CallSuffix) }
