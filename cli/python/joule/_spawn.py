@@ -26,7 +26,7 @@ from ._output import harmless, show
 from ._pool import Pool, Request
 from ._program import Command, Json
 from ._protocol import FAILURE, REQUEST_DIR, RESULT, RESULT_FILE, command_for
-from ._results import Classes, record_in, result_of
+from ._results import Classes, error_of, record_in, result_of
 from ._runs import ENDED, Run
 
 if TYPE_CHECKING:
@@ -36,6 +36,7 @@ R = TypeVar("R")
 
 INLINE_BYTES_MAX = 2000  # of arguments in the command. Larger ones get a volume
 RESULT_BYTES_MAX = 1 << 30  # a host chooses its size
+RESUME_HINT = "if it has saved to /checkpoint, with_options(resume={!r}).spawn() goes on from there with new code"
 
 
 class CallOptions(MapOptions, total=False):
@@ -44,6 +45,7 @@ class CallOptions(MapOptions, total=False):
     name: Value
     label: Value
     checkpoint_every: Value
+    resume: str | None
 
 
 class FunctionCall(Run, Generic[R]):
@@ -77,7 +79,16 @@ class FunctionCall(Run, Generic[R]):
                         self._record, is_waiting = event["value"]["runs"][0], False
                     if is_waiting and time.monotonic() >= deadline:
                         raise TimeoutError(f"{self.name} hasn't ended within {timeout} s, and goes on")
-            return record_of(self.record, read_result(Path(directory, RESULT_FILE)))
+            record = record_of(self.record, read_result(Path(directory, RESULT_FILE)))
+        if "error" not in record:
+            return record
+        error = error_of(record, self._classes)
+        error.run = self
+        if self.cause == "time_limit":
+            error.code = "time_limit"
+        error.hints.append(RESUME_HINT.format(self.name))
+        error._message = f"{str(error).rstrip()}\nhint: {error.hints[-1]}"  # not in the function's traceback
+        raise error
 
 
 def call(name: str, **options: Unpack[StopOptions]) -> FunctionCall[Any]:
@@ -100,7 +111,8 @@ def record_of(run: Json, line: bytes) -> Json:
     name, detail = run["name"], run["detail"]
     if run["state"] == "stopped":
         retry = "retry(budget=…)" if run["cause"] == "budget" else "retry()"
-        raise JouleError(f"{name} didn't finish: {detail}", "stopped", [f"{retry} resumes it"])
+        hints = [f"{retry} resumes it", RESUME_HINT.format(name)]
+        raise JouleError(f"{name} didn't finish: {detail}", "stopped", hints)
     record: Json = {"error": f"{name} has no result: {detail or run['state']}"}
     if run["state"] == "succeeded" and line.startswith(RESULT):
         record = record_in(b'{"output": %s}' % line[1:])
@@ -115,6 +127,8 @@ def record_of(run: Json, line: bytes) -> Json:
 
 
 def writes_volume(options: Mapping[str, object]) -> bool:
+    if options.get("resume") is not None:  # its /checkpoint is a volume
+        return True
     return any(not str(mount).endswith((":ro", ":in")) for mount in items_of("volume", options.get("volume")))
 
 
@@ -125,12 +139,15 @@ class Submission:
         options = {**defaults, **pool.environment.options}
         if options.get("check"):
             raise ValueError("check: a call that is spawned or writes a volume runs on one host, and can't be checked")
+        if not isinstance(options.get("resume"), str | None):
+            raise TypeError(f"resume: must be a call's name, such as failed.name (got {options['resume']!r:.60})")
         Variables(options).refuse_secrets(request.line, "an argument")
         bundle = pool.bundle(options, request.definitions)
         facts = {
             "classes": sorted(bundle.classes),
             "retries": retries_of(options),
             "is_attached": not options.get("detach"),
+            "resume": options.get("resume"),
         }
         options = only(pool.task_options(bundle, options, is_run=True), RunOptions)
         self._arguments = [pool.environment.image, *command_for("_once")]

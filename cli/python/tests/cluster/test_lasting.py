@@ -50,6 +50,57 @@ def test_a_spawned_call_fails_resumes_and_keeps_its_files(capsys: pytest.Capture
     assert re.search(f"(?s)without warm_up=.*its run {first.name} didn't succeed", capsys.readouterr().err)
 
 
+def test_a_corrected_function_goes_on_from_a_checkpoint() -> None:
+    @joule.function(**SMALL)
+    def train() -> int:
+        Path("/checkpoint/epoch").write_text("8")
+        raise KeyError("val_los")
+
+    @joule.function(**SMALL)
+    def corrected() -> int:
+        start = int(Path("/checkpoint/epoch").read_text())
+        Path("/checkpoint/epoch").write_text(str(start + 2))
+        return start
+
+    failed = train.spawn()
+    with pytest.raises(KeyError, match=f"hint: .*resume='{failed.name}'") as raised:
+        failed.get()
+    assert isinstance(raised.value, joule.RemoteError)
+    assert "hint" not in raised.value.traceback
+    resumed = corrected.with_options(resume=failed.name)
+    first = resumed.spawn()
+    assert first.get() == resumed.remote() == 8
+    assert corrected.with_options(resume=first.name).spawn().get() == 10
+    with pytest.raises(KeyError, match="val_los"):
+        failed.get()
+
+    before = len(joule.runs())
+    with pytest.raises(joule.NotFoundError, match="resume: no run has the name"):
+        corrected.with_options(resume="missing").spawn()
+    with pytest.raises(TypeError, match="resume: must be a call's name"):
+        corrected.with_options(resume=failed).spawn()  # type: ignore[arg-type]
+    assert len(joule.runs()) == before
+
+
+def test_a_time_limit_raises_its_code() -> None:
+    @joule.function(**SMALL, time_limit="1s")
+    def work() -> None:
+        time.sleep(600)
+
+    spawned = work.spawn()
+    sleep = ["python3", "-c", "import time; time.sleep(600)"]
+    for reach_limit in (
+        lambda: joule.run(command=sleep, time_limit="1s", **SMALL),
+        work.with_options(volume="late:/late").remote,
+        spawned.get,
+    ):
+        with pytest.raises(joule.JouleError, match="time limit of 1s") as raised:
+            reach_limit()
+        assert raised.value.code == "time_limit"
+        assert raised.value.run
+        assert raised.value.run.wait().cause == "time_limit"
+
+
 def test_a_spawned_call_has_a_budget_and_is_cancelled() -> None:
     @joule.function(**SMALL)
     def work() -> None:
@@ -61,7 +112,7 @@ def test_a_spawned_call_has_a_budget_and_is_cancelled() -> None:
     eventually(lambda: any(lease["job"] == spawned.name for lease in call(["lease", "list"])["leases"]))
     assert "750000000" in str(call(["budget"], "acme", spawned.name))
     spawned.cancel()
-    with pytest.raises(joule.JouleError) as raised:
+    with pytest.raises(joule.JouleError, match="resume=") as raised:
         spawned.get()
     assert raised.value.code == "stopped"
 
