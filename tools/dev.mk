@@ -393,6 +393,7 @@ bench-ssh: build tools ## copy a file with scp to and from a run, beside plain O
 .PHONY: bench-python
 bench-python: build tools ## compare the Python library's map with joule map, and time .remote(), also after an edit and through a power cut; needs root
 	$(GO) test -v -count=1 -timeout 20m -parallel 1 -run 'TestPython$$|TestTrainThenServe' ./cli/e2e -args -python-bench $(ARGS)
+	build/python/bin/python -B cli/python/tests/beside_cloudpickle.py
 
 .PHONY: bench-model
 bench-model: build tools ## measure a model's disk use, and starts with it cached: build/bench-model.json (ARGS="-model-mib 256"); needs root

@@ -66,8 +66,10 @@ fi
 
 make --no-print-directory --silent build/nomad-current/bin/nomad
 
-# The Python library's client. Its workers use Debian's Python, which is another version.
-if [ ! -x build/python/bin/ipython ]; then
-	echo "installing Python and its checkers from conda-forge: 1 minute"
-	tools/cached.sh conda python 'python=3.13' pip pytest ruff mypy numpy pandas pydantic tqdm ipython
+# The Python library's client, in the newest and the oldest version. Its workers use Debian's Python, which is another.
+python_packages=(pip pytest numpy pandas pydantic scikit-learn tqdm ipykernel cloudpickle)
+if [ ! -x build/python-oldest/bin/ipython ]; then
+	echo "installing two Pythons and the checkers from conda-forge: 2 minutes"
+	tools/cached.sh conda python 'python=3.14' ruff mypy "${python_packages[@]}"
+	tools/cached.sh conda python-oldest 'python=3.10' "${python_packages[@]}"
 fi

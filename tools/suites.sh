@@ -102,6 +102,12 @@ its_stories TestMapEnds TestBenchMap TestCheckedMap
 suite python 420 cli/python jobs/python
 its_stories TestTrainThenServe TestSpawnAndDeploy TestPython
 
+suite python-programs 600 cli/python/joule cli/python/tests/programs
+its_stories TestOrdinaryPrograms
+
+suite python-oldest 600 cli/python/joule
+its_stories TestOldestPython
+
 suite models 60 cli/e2e/testdata/tinymodel.py jobs/model.nomad.hcl internal/model driver/image/model.go
 its_stories TestLlamaCpp TestModelServing TestDemoModel TestBenchModel
 

@@ -23,6 +23,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/joulecloud/joule/cli/devcluster"
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 var pythonBench = flag.Bool("python-bench", false, "have TestPython measure the library, and map 10,000 inputs")
@@ -106,6 +107,29 @@ func (u *modelUser) pytest(args string) {
 	}
 }
 
+// pytestWithoutCluster runs tests of the library whose workers are processes of this machine.
+func pytestWithoutCluster(t *testing.T, environment string, args ...string) {
+	root, _ := pythonClient(t)
+	besideOthers(t)
+	library, scratch := filepath.Join(root, "cli/python"), t.TempDir()
+	args = append([]string{"-m", "pytest", "-q", "-p", "no:cacheprovider", "--basetemp", scratch + "/pytest"}, args...)
+	cmd := exec.CommandContext(t.Context(), filepath.Join(root, "build", environment, "bin/python"), args...)
+	cmd.Dir = library
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+library, "JOULE_PROGRAM="+testkit.Must(testPrograms()).Joule, "PYTHONDONTWRITEBYTECODE=1")
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("pytest: %v:\n%s", err, out)
+	}
+}
+
+func TestOrdinaryPrograms(t *testing.T) {
+	pytestWithoutCluster(t, "python", "tests/test_ordinary.py")
+}
+
+func TestOldestPython(t *testing.T) {
+	pytestWithoutCluster(t, "python-oldest", "tests", "--ignore", "tests/cluster", "--ignore", "tests/test_ordinary.py")
+}
+
 // TestTrainThenServe runs the programs of jobs/python, and cuts the power of the hosts that story.py names.
 func TestTrainThenServe(t *testing.T) {
 	u := newPythonUser(t)
@@ -151,7 +175,7 @@ func TestPython(t *testing.T) {
 		inputs = 10_000
 		t.Log(u.bash("env/bin/python tests/cluster/bench.py"))
 	}
-	u.pytest("tests --ignore tests/cluster/test_lasting.py")
+	u.pytest("tests --ignore tests/cluster/test_lasting.py --ignore tests/test_ordinary.py")
 
 	example, said := u.bashCommand(fmt.Sprint("env/bin/python tests/cluster/embed.py ", inputs)), &saying{}
 	example.Stdout, example.Stderr = said, said

@@ -4,9 +4,14 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto"
+	"crypto/rsa"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -41,6 +46,20 @@ func TestAFunctionsLines(t *testing.T) {
 		err := s.readBody(resp, &input{}, &a)
 		if got := fmt.Sprintf("%s|%d|%s|%s|%v", notes, resp.StatusCode, a.body, a.exception, err); got != c.want {
 			t.Errorf("%.40q: got %.80s, want %s", c.body, got, c.want)
+		}
+	}
+}
+
+func TestOnlyPicklesAreSigned(t *testing.T) {
+	signer := testkit.Must(NewSigner())
+	modulus, _ := new(big.Int).SetString(signer.Public(), 16)
+	s := testkit.Must(newSender(Pool{URL: "http://localhost", Signer: signer}, nil))
+	for body, isSigned := range map[string]bool{"pickle:AAAA": true, "[[], {}]": false} {
+		req := testkit.Must(s.request(t.Context(), &input{body: []byte(body)}))
+		signature, digest := testkit.Must(hex.DecodeString(req.Header.Get(signatureHeader))), sha256.Sum256([]byte(body))
+		err := rsa.VerifyPKCS1v15(&rsa.PublicKey{N: modulus, E: 65537}, crypto.SHA256, digest[:], signature)
+		if (err == nil) != isSigned {
+			t.Errorf("%s: %v", body, err)
 		}
 	}
 }

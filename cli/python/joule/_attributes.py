@@ -41,19 +41,21 @@ class Attributes:
             while self._waiting:
                 yield from self._read(self._waiting.pop())
             for owner in list(self._owners.values()):
-                for name, value in list(vars(owner).items()):
-                    is_public = id(owner) in self._whole and not name.startswith("_")
-                    if (
-                        (id(owner), name) in self._seen
-                        or name.startswith("__")
-                        or not (is_public or name in self._words)
-                    ):
-                        continue
-                    self._seen.add((id(owner), name))
-                    if is_made_by_code(owner, name, value):
-                        self.follow(value)
-                    else:
-                        yield owner, name
+                yield from self._new_attributes(owner)
+
+    def _new_attributes(self, owner: Any) -> Iterator[tuple[Any, str]]:
+        for name, value in list(vars(owner).items()):
+            if name.startswith("__"):  # Python calls such methods without naming them
+                counts = inspect.isclass(owner) and inspect.isfunction(value)
+            else:
+                counts = name in self._words or (id(owner) in self._whole and not name.startswith("_"))
+            if not counts or (id(owner), name) in self._seen:
+                continue
+            self._seen.add((id(owner), name))
+            if is_made_by_code(owner, name, value):
+                self.follow(value)
+            else:
+                yield owner, name
 
     def _read(self, definition: Any) -> Iterator[tuple[Any, str]]:
         if inspect.ismodule(definition):
@@ -118,8 +120,15 @@ def is_made_by_code(owner: Any, name: str, value: Any) -> bool:
     original = unwrap(value)
     if not is_definition(original):
         return is_code(value) or (is_ours(value) and not inspect.isclass(value))
-    is_from_script = original.__module__ == "__main__" and getattr(owner, "__module__", None) != "__main__"
-    return original.__name__ == name and not is_from_script
+    if not is_own(original.__module__):
+        return name == original.__name__ or name.startswith("__")
+    if inspect.isclass(owner):
+        return f"{owner.__name__}." in original.__qualname__
+    is_wrapped_by_script = getattr(value, "__globals__", {}).get("__name__") == "__main__"
+    return (original.__module__, original.__name__) == (
+        getattr(owner, "__name__", ""),
+        name,
+    ) and not is_wrapped_by_script
 
 
 @functools.lru_cache(maxsize=1 << 16)

@@ -20,7 +20,7 @@ from ._program import Json
 from ._protocol import command_for
 from ._results import Classes
 from ._session import Session
-from ._spawn import retries_of, writes_volume
+from ._spawn import refuse_resume, retries_of, writes_volume
 from ._values import Encoder
 
 if TYPE_CHECKING:
@@ -38,6 +38,7 @@ def deploy(pool: Pool, facts: Json, warm_up: Request, given: Mapping[str, object
     options |= {name: value for name, value in given.items() if value is not None}
     if options.get("check"):
         raise ValueError("check: an app's results can't be checked")
+    refuse_resume(options)
     if writes_volume(options):
         raise ValueError(f"volume: an app can only read a volume, so add :ro (got {options['volume']!r:.100})")
     bundle = pool.bundle(options, warm_up.definitions, is_served=not is_scheduled, warm_up=warm_up.line)

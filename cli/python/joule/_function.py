@@ -23,7 +23,7 @@ from ._output import warn
 from ._plain import keeps_tuples
 from ._pool import Environment, Pool, Request, request_of
 from ._protocol import CONCURRENCY_VARIABLE
-from ._spawn import AttachedCall, CallOptions, FunctionCall, spawn, writes_volume
+from ._spawn import AttachedCall, CallOptions, FunctionCall, refuse_resume, spawn, writes_volume
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -212,6 +212,7 @@ class Function(Generic[P, R]):
         check_options(options)
         self._check_result_type()
         merged = {**self._pool.environment.options, **options}
+        refuse_resume(merged)
         if merged.get("check") and (stream or not ordered):
             raise ValueError("stream, ordered=False: a check can take results back, so leave out check=")
         requests = (request_of(self._signature.bind(*row).args, {}, self._method, function=self._local) for row in rows)

@@ -244,7 +244,8 @@ class Attribute(Global):
         self._scope = self._home = scope_of_attributes(owner)
         self._setters = self._scope.setters(name)
         self.origin = self._scope.trace(name, Origin())
-        self._pack(AVOIDABLE_BYTES_MAX, [])
+        is_patched = inspect.isfunction(self.value) and name_of(self.value) == self.key + name
+        self._pack(AVOIDABLE_BYTES_MAX, [self.value] if is_patched else [])
         self._reason = self._reason_to_keep()
         if self._reason is not None:
             self.packed = None

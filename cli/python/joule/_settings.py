@@ -14,7 +14,8 @@ def lost_settings(script: Scope, sent: Collection[str], values: Collection[str])
     """`sent` has the full names of the workers' modules and definitions, and `values` the globals that they get."""
     code = [node for node in script.local_code() if script.dotted(ast.Name(getattr(node, "name", ""))) not in sent]
     nodes = [node for statement in code for node in ast.walk(statement)]
-    nodes += [ast.Expr(d) for node in script.statements if isinstance(node, Definition) for d in node.decorator_list]
+    unsent = [node for node in script.statements if isinstance(node, Definition) and node.name not in values]
+    nodes += [ast.Expr(decorator) for node in unsent for decorator in node.decorator_list]
     for node in nodes:
         match node:
             case ast.Expr(

@@ -126,6 +126,11 @@ def record_of(run: Json, line: bytes) -> Json:
     return {"output": record["output"], "host": host}
 
 
+def refuse_resume(options: Mapping[str, object]) -> None:
+    if options.get("resume") is not None:
+        raise ValueError("resume: only .spawn() and .remote() can go on from a checkpoint")
+
+
 def writes_volume(options: Mapping[str, object]) -> bool:
     if options.get("resume") is not None:  # its /checkpoint is a volume
         return True

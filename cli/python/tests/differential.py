@@ -26,6 +26,8 @@ def read_programs(pattern: str) -> dict[str, str]:
 
 
 PROGRAMS = read_programs("programs/*.txt")
+ORDINARY = read_programs("programs/ordinary/*.txt")
+"""A language model wrote these in the style of Ray's, Dask's and Modal's users, without reading the library."""
 
 
 def run(program: str, directory: str = "user", **env: str) -> subprocess.CompletedProcess[str]:
@@ -46,6 +48,19 @@ def library(name: str) -> str:
     Path(name).mkdir(exist_ok=True)
     shutil.copy(HERE / f"{name}.py", f"{name}/joule.py")
     return os.path.abspath(name)
+
+
+def outcome(program: str, **env: str) -> str:
+    """Run a program at home and elsewhere, and say how the second run differs."""
+    home = run(program, "home", PYTHONPATH=library("at_home"), PYTHONUNBUFFERED="1")
+    assert home.returncode == 0, home.stderr
+    away = run(program, "laptop", **env)
+    print(away.stdout, away.stderr)
+    if away.returncode != 0:
+        return "fails"
+    if away.stdout == home.stdout:
+        return "right"
+    return "differs after a warning" if "joule: warning" in away.stderr else "differs"
 
 
 def compare(name: str, on_cluster: bool = False) -> None:

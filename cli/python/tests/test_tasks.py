@@ -496,3 +496,9 @@ class Score:
 def test_the_classes_of_another_script_are_found_here() -> None:
     assert loaded_classes(["__main__:Score", "__main__:Path", "this:s"]) == {"__main__:Score": Score}
     assert "this" not in sys.modules
+
+
+@pytest.mark.parametrize("call", ["map([1])", "deploy()"])
+def test_only_a_single_call_resumes(call: str) -> None:
+    done = run(f"@remote\ndef work(n=0): ...\nwork.with_options(resume='failed').{call}")
+    assert "ValueError: resume: only .spawn()" in done.stderr

@@ -90,7 +90,17 @@ def test_a_map_resumes_without_its_registry(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize(
-    "name", ["prints", "a device", "own exceptions", "an endless generator", "a class in a module"]
+    "name",
+    [
+        "prints",
+        "a device",
+        "own exceptions",
+        "an endless generator",
+        "a class in a module",
+        "objects with state",
+        "lambdas and closures",
+        "registrations happen once",
+    ],
 )
 def test_a_program_behaves_as_at_home(name: str) -> None:
     compare(name, on_cluster=True)
