@@ -23,7 +23,6 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
 	"github.com/joulecloud/joule/cli/devcluster"
-	"github.com/joulecloud/joule/internal/testkit"
 )
 
 var pythonBench = flag.Bool("python-bench", false, "have TestPython measure the library, and map 10,000 inputs")
@@ -110,12 +109,12 @@ func (u *modelUser) pytest(args string) {
 // pytestWithoutCluster runs tests of the library whose workers are processes of this machine.
 func pytestWithoutCluster(t *testing.T, environment string, args ...string) {
 	root, _ := pythonClient(t)
-	besideOthers(t)
+	takePlace(t)
 	library, scratch := filepath.Join(root, "cli/python"), t.TempDir()
 	args = append([]string{"-m", "pytest", "-q", "-p", "no:cacheprovider", "--basetemp", scratch + "/pytest"}, args...)
 	cmd := exec.CommandContext(t.Context(), filepath.Join(root, "build", environment, "bin/python"), args...)
 	cmd.Dir = library
-	cmd.Env = append(os.Environ(), "PYTHONPATH="+library, "JOULE_PROGRAM="+testkit.Must(testPrograms()).Joule, "PYTHONDONTWRITEBYTECODE=1")
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+library, "JOULE_PROGRAM="+programsOrSkip(t).Joule, "PYTHONDONTWRITEBYTECODE=1")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("pytest: %v:\n%s", err, out)

@@ -4,28 +4,29 @@ import dis
 import enum
 import functools
 import inspect
+import itertools
 import linecache
 import sys
 import types
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from ._classes import is_definition, is_ours, is_own, names_in, namespace_of, unwrap
 from ._pickles import name_of
 
-READS_ANY_NAME = {"getattr", "vars", "globals", "dir", "__dict__"}
-
 
 class Attributes:
-    """A module's global counts if any of the code names it. So do the private attributes of classes and functions."""
+    """Code that says `config.RATE` reads that one global. If it passes `config` on, it may read all the public ones."""
 
-    def __init__(self) -> None:
+    def __init__(self, assigned: Collection[str]):
+        """`assigned` has the names of the attributes that the script sets."""
+        self._assigned = assigned
         self._words: set[str] = set()
-        self._owners: dict[int, Any] = {}
-        self._whole: set[int] = set()  # the owners whose public attributes all count
-        self._seen: set[tuple[int, str]] = set()
+        self._definitions: list[Any] = []  # those that can have attributes
         self._waiting: list[Any] = []
         self._followed: dict[int, Any] = {}
+        self.seen: dict[tuple[int, str], Any] = {}
+        """The owner of each attribute that the code may read, also if it is missing now."""
 
     def follow(self, definition: Any) -> None:
         if id(definition) not in self._followed:
@@ -40,38 +41,34 @@ class Attributes:
         while self._waiting:
             while self._waiting:
                 yield from self._read(self._waiting.pop())
-            for owner in list(self._owners.values()):
-                yield from self._new_attributes(owner)
+            for owner in self._definitions:
+                names = [name for name in vars(owner) if name in self._words or not name.startswith("_")]
+                names += [name for name, value in vars(owner).items() if inspect.isfunction(value)]
+                yield from self._visit(owner, names)
 
-    def _new_attributes(self, owner: Any) -> Iterator[tuple[Any, str]]:
-        for name, value in list(vars(owner).items()):
-            if name.startswith("__"):  # Python calls such methods without naming them
-                counts = inspect.isclass(owner) and inspect.isfunction(value)
-            else:
-                counts = name in self._words or (id(owner) in self._whole and not name.startswith("_"))
-            if not counts or (id(owner), name) in self._seen:
+    def _visit(self, owner: Any, names: Iterable[str]) -> Iterator[tuple[Any, str]]:
+        for name in names:
+            value = vars(owner).get(name)
+            is_special = name.startswith("__") and not (inspect.isclass(owner) and inspect.isfunction(value))
+            if is_special or (id(owner), name) in self.seen:
                 continue
-            self._seen.add((id(owner), name))
-            if is_made_by_code(owner, name, value):
-                self.follow(value)
-            else:
+            self.seen[id(owner), name] = owner
+            if name not in vars(owner):
+                continue
+            if name in self._assigned or not is_made_by_code(owner, name, value):
                 yield owner, name
+            elif not (inspect.ismodule(value) and inspect.ismodule(owner)):
+                self.follow(value)
 
     def _read(self, definition: Any) -> Iterator[tuple[Any, str]]:
-        if inspect.ismodule(definition):
-            self._add_owner(definition, is_whole=False)
-        elif inspect.isclass(definition):
-            self._read_class(definition)
-        else:
+        if is_own_module(definition):
+            yield from self._visit(definition, [name for name in vars(definition) if not name.startswith("_")])
+        elif inspect.isclass(definition) and is_own(definition.__module__):
+            self._definitions += [] if issubclass(definition, enum.Enum) else [definition]
+            for member in [*definition.__bases__, type(definition), *filter(is_code, vars(definition).values())]:
+                self.follow(member)
+        elif not inspect.isclass(definition) and not inspect.ismodule(definition):
             yield from self._read_function(definition)
-
-    def _read_class(self, kind: type) -> None:
-        if not is_own(kind.__module__):
-            return
-        if not issubclass(kind, enum.Enum):
-            self._add_owner(kind, is_whole=True)
-        for member in [*kind.__bases__, type(kind), *filter(is_code, vars(kind).values())]:
-            self.follow(member)
 
     def _read_function(self, function: Any) -> Iterator[tuple[Any, str]]:
         for name in ("__wrapped__", "__func__", "fget", "fset", "func"):  # of decorators, methods and properties
@@ -79,38 +76,44 @@ class Attributes:
                 self.follow(getattr(function, name))
         is_plain = inspect.isfunction(function) and is_own(function.__globals__.get("__name__"))
         if is_plain:
-            self._read_code(function.__code__, namespace_of(function))
+            yield from self._read_code(function.__code__, namespace_of(function))
         if not name_of(function) or not is_own(getattr(function, "__module__", None)):
             return
         if is_plain or is_own(type(function).__module__):
-            self._add_owner(function, is_whole=True)
+            self._definitions.append(function)
         if isinstance(getattr(function, "registry", None), types.MappingProxyType):  # of functools.singledispatch
             yield function, "registry"
         original = unwrap(function)
         if inspect.isfunction(original) and linecache.getlines(original.__code__.co_filename):  # no class has made it
             yield from ((function, name) for name in ("__defaults__", "__kwdefaults__") if getattr(original, name))
 
-    def _read_code(self, code: types.CodeType, namespace: dict[str, Any]) -> None:
-        words = set(names_in(code))
-        self._words |= words
-        names = [namespace["__name__"]]
-        for name in imports_in(code):
-            names += [name, name.partition(".")[0], f"{namespace.get('__package__')}.{name}".rstrip(".")]
-        for module in [*map(sys.modules.get, names), *map(namespace.get, sorted(words))]:
-            if inspect.ismodule(module):
-                is_named = module.__name__ != namespace["__name__"] or "globals" in words
-                self._add_owner(module, is_whole=is_named and bool(words & READS_ANY_NAME))
+    def _read_code(self, code: types.CodeType, namespace: dict[str, Any]) -> Iterator[tuple[Any, str]]:
+        words, home = sorted(set(names_in(code))), sys.modules.get(namespace["__name__"])
+        self._words.update(words)
+        modules: list[Any] = []
+        for step, following in itertools.pairwise(steps_of(code)):
+            if step.opname == "IMPORT_NAME":
+                relative = f"{namespace.get('__package__')}.{step.argval}".rstrip(".")
+                modules += map(sys.modules.get, [step.argval, step.argval.partition(".")[0], relative])
+            if step.opname not in ("LOAD_GLOBAL", "LOAD_NAME", "LOAD_DEREF"):
+                continue
+            value = home if step.argval == "globals" else namespace.get(step.argval)
+            if is_own_module(home) and step.opname != "LOAD_DEREF":
+                yield from self._visit(home, [step.argval])
+            if is_own_module(value) and following.opname not in ("LOAD_ATTR", "LOAD_METHOD", "STORE_ATTR"):
+                self.follow(value)
+            modules.append(value)
+        for module in filter(is_own_module, modules):  # the list grows by the submodules
+            yield from self._visit(module, words)
+            modules += [one for one in map(vars(module).get, words) if is_own_module(one) and one not in modules]
 
-    def _add_owner(self, owner: Any, is_whole: bool) -> None:
-        if inspect.ismodule(owner) and (owner.__name__ == "__main__" or not is_own(owner.__name__)):
-            return
-        self._owners[id(owner)] = owner
-        if is_whole:
-            self._whole.add(id(owner))
+
+def is_own_module(value: Any) -> bool:
+    return inspect.ismodule(value) and value.__name__ != "__main__" and is_own(value.__name__)
 
 
 def is_code(value: Any) -> bool:
-    return is_definition(unwrap(value)) or hasattr(type(value), "__get__")
+    return is_definition(unwrap(value)) or (hasattr(type(value), "__get__") and not callable(value))
 
 
 def is_made_by_code(owner: Any, name: str, value: Any) -> bool:
@@ -119,19 +122,15 @@ def is_made_by_code(owner: Any, name: str, value: Any) -> bool:
         return True
     original = unwrap(value)
     if not is_definition(original):
-        return is_code(value) or (is_ours(value) and not inspect.isclass(value))
+        return is_code(value) or is_ours(value)
     if not is_own(original.__module__):
         return name == original.__name__ or name.startswith("__")
     if inspect.isclass(owner):
         return f"{owner.__name__}." in original.__qualname__
-    is_wrapped_by_script = getattr(value, "__globals__", {}).get("__name__") == "__main__"
-    return (original.__module__, original.__name__) == (
-        getattr(owner, "__name__", ""),
-        name,
-    ) and not is_wrapped_by_script
+    return (original.__module__, original.__name__) == (getattr(owner, "__name__", ""), name)
 
 
-@functools.lru_cache(maxsize=1 << 16)
-def imports_in(code: types.CodeType) -> list[str]:
-    names = [step.argval for step in dis.get_instructions(code) if step.opname == "IMPORT_NAME"]
-    return names + [name for inner in code.co_consts if inspect.iscode(inner) for name in imports_in(inner)]
+@functools.lru_cache(maxsize=4096)
+def steps_of(code: types.CodeType) -> list[dis.Instruction]:
+    own = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
+    return own + [step for inner in code.co_consts if inspect.iscode(inner) for step in steps_of(inner)]

@@ -183,8 +183,8 @@ class Bundle:
 
     def _warn(self, writer: ModuleWriter, variables: Variables) -> None:
         sent = {key_of(unwrap(value)).replace(":", ".") for value in writer.bound.values() if is_definition(value)}
-        sent |= self._imported - {"joule", "__main__", "sys", *self._own_modules()}
-        lost = set(lost_settings(scope_of(vars(sys.modules["__main__"])), sent, writer.bound))
+        sent |= self._imported - {"joule", "__main__", "sys"}
+        lost = set(lost_settings(scope_of(vars(sys.modules["__main__"])), sent, writer.bound, writer.sent_attributes))
         read = {text[1:] for text in lost | self._strings if text.startswith("$")}
         if settings := sorted(text for text in lost if not text.startswith("$")):
             warn(f"workers don't run the script, so they miss its {some_of(settings)}: set them within the function")

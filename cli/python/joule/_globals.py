@@ -8,7 +8,6 @@ import marshal
 import math
 import os
 import re
-import sys
 import types
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -32,9 +31,12 @@ from ._values import encode
 
 PIECE_LENGTH_MIN = 6  # of a string that is nothing but a secret, or that was cut from one
 SEARCHED_BYTES_MAX = 100_000  # a larger global is searched only for whole secrets, unless it is derived from one
+WATCHED_BYTES_MAX = 1 << 20  # of an attribute that each call compares
 AVOIDABLE_BYTES_MAX = 256 << 20  # of a value that a worker could make by itself, such as a downloaded model
 PLACE = re.compile(r".*(cwd|__file__|abspath|realpath|resolve|absolute)")
-PRIVATE = re.compile(r"KEY|TOKEN|SECRET|PASSW|CREDENTIAL")
+CREDENTIAL = re.compile(
+    r"(?i)(\w+_)?(secret|password|passwd|credentials?|token|(api|access|db|private)_?key)|(?-i:\w+_KEY)"
+)
 SAME_NUMBERS = "so with a seed, all workers draw the same numbers: pass each call a seed of its own"
 
 
@@ -133,7 +135,7 @@ class Global:
 
     def _is_data(self) -> bool:
         """Report whether a value has no objects, which could hold a device, a connection or a key."""
-        return bool(self.packed and not self.packed.versions)
+        return bool(self.packed and not self.packed.versions and not self._variables_within())
 
     def _is_repeatable(self) -> bool:
         home, name = self._home, self._name_at_home
@@ -182,11 +184,13 @@ class Global:
 
     def _variables_within(self) -> set[str]:
         """Return the private variables whose values are in an object. Its package may have read them by itself."""
-        if not self.packed or not self.packed.versions:
+        is_settings = hasattr(self.value, "settings_customise_sources")  # pydantic's, whose class is the user's
+        if not self.packed or not (self.packed.versions or is_settings):
             return set()
         text = readable(self.packed.data)
-        names = self._variables.secret | set(filter(PRIVATE.search, os.environ))
-        return {name for name in names if has_whole(text, os.environ[name].strip())}
+        names = self._variables.secret | set(filter(CREDENTIAL.fullmatch, os.environ))
+        fields = self._variables.given & {field.upper() for field in self.packed.strings}  # as from a file .env
+        return fields | {name for name in names if has_whole(text, os.environ[name].strip())}
 
     def _secret_within(self) -> str | None:
         """Return the name of a secret that the value contains, or whose token or password it contains."""
@@ -214,8 +218,9 @@ class Global:
     def warnings(self) -> list[str]:
         """Say what is odd about sending the value."""
         assert self.packed
-        found = [f"{self.label} has a random generator, and each worker gets a copy. They all draw the same numbers"]
-        found = found if self.packed.has_generator else []
+        found = []
+        if self.packed.has_generator:
+            found.append(f"each worker gets a copy of {self.label}, so its random generators draw the same numbers")
         if self._causes() and not (is_empty(self.value) and self.value is not None):
             found.append(comes_from(self.label, self._causes()))
         return found
@@ -235,12 +240,15 @@ def comes_from(name: str, causes: str) -> str:
 class Attribute(Global):
     """A global of a module, or an attribute of a class or function. Unsent, it has what its code gives it."""
 
-    def __init__(self, owner: Any, name: str, variables: Variables):
+    def __init__(self, owner: Any, name: str, variables: Variables, is_assigned: bool):
+        """With `is_assigned`, the script sets it, perhaps to the very value that it has here, such as "cpu"."""
+        self._is_assigned = is_assigned
         self.owner, self.name, self._name_at_home, self._variables = owner, name, name, variables
         self.key = str(name_of(owner))
         self.label = ".".join(filter(None, [*self.key.removeprefix("__main__:").split(":"), name]))
-        self.namespace = {name: getattr(unwrap(owner), name)} if name.endswith("defaults__") else vars(owner)
-        self.value = dict(owner.registry) if name == "registry" and hasattr(owner, "dispatch") else self.namespace[name]
+        self.value = getattr(unwrap(owner), name) if name.endswith("defaults__") else vars(owner)[name]
+        if name == "registry" and hasattr(owner, "dispatch"):
+            self.value = dict(self.value)
         self._scope = self._home = scope_of_attributes(owner)
         self._setters = self._scope.setters(name)
         self.origin = self._scope.trace(name, Origin())
@@ -258,11 +266,11 @@ class Attribute(Global):
             return ""
         if not self.packed:
             return self.why_not
-        if self.packed.has_generator and self.can_be_made_anew():
+        if self.packed.has_generator and len(self._setters) == 1 and not self._is_assigned:
             return f"it has a random generator, {SAME_NUMBERS}"
         if self._causes():
             is_unchanged = is_function or self._is_unchanged()
-            if is_unchanged and not is_assigned_by_script(self.name):
+            if is_unchanged and not self._is_assigned:
                 return ""
             if is_unchanged is None or not self._is_data():
                 return f"it comes from {self._causes()}"
@@ -272,7 +280,20 @@ class Attribute(Global):
         return f"each worker computes its own {self.label}, without the changes that were made here: {reason}"
 
     def warnings(self) -> list[str]:
-        return super().warnings() if self.packed else [self.kept_because(self._reason)] if self._reason else []
+        if not self.packed:
+            return [self.kept_because(self._reason)] if self._reason else []
+        found = super().warnings()
+        if not self.is_watched():
+            found.append(
+                f"{self.label} is too large to compare at each call: after changing it in a loop, call close()"
+            )
+        has_text = any(len(text) >= PIECE_LENGTH_MIN for text in self.packed.strings - {self.label})
+        if has_text and (names := sorted(filter(CREDENTIAL.fullmatch, {self.name, *self.packed.strings}))):
+            found.append(f"hosts get {self.label}, with its {names[0]}. If that is private, pass it with secret=")
+        return found
+
+    def is_watched(self) -> bool:
+        return bool(self.packed and len(self.packed.data) <= WATCHED_BYTES_MAX)
 
 
 def scope_of_attributes(owner: Any) -> Scope:
@@ -292,12 +313,6 @@ def scope_of_attributes(owner: Any) -> Scope:
     defaults = [*node.args.defaults, *filter(None, node.args.kw_defaults)] if node else []
     source = f"__defaults__ = __kwdefaults__ = [{', '.join(map(ast.unparse, defaults))}]"
     return Scope(ast.parse(source).body, scope.namespace, scope)
-
-
-def is_assigned_by_script(name: str) -> bool:
-    """The script may have set an attribute to the very value that it has on this machine, such as "cpu"."""
-    nodes = (node for statement in scope_of(vars(sys.modules["__main__"])).local_code() for node in ast.walk(statement))
-    return any(isinstance(n, ast.Attribute) and n.attr == name and isinstance(n.ctx, ast.Store) for n in nodes)
 
 
 def prepares_a_model(statement: ast.stmt) -> bool:

@@ -45,8 +45,10 @@ def readable(data: bytes) -> str:
 
 
 def has_whole(text: str, secret: str) -> bool:
-    """Search for a value as it is, in JSON, in hex, and in base64 at each of the three offsets."""
+    """Search for a value as it is, in JSON, in hex, in a URL, and in base64 at each of the three offsets."""
     forms = [secret, json.dumps(secret)[1:-1], os.fsencode(secret).hex()]
+    forms += [urllib.parse.quote(os.fsencode(secret), safe) for safe in ("", "/")]
+    forms.append(urllib.parse.quote_plus(os.fsencode(secret)))
     for offset in range(3):
         data = os.fsencode(secret)[offset:]
         forms.append(base64.b64encode(data[: len(data) // 3 * 3]).decode())

@@ -13,6 +13,7 @@ import re
 import sys
 import threading
 import traceback
+import types
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
@@ -32,7 +33,7 @@ PROBE = re.compile(
 # What tells about the machine, but may mean something else or fail on a worker.
 LOCAL = re.compile(
     r"(subprocess|psutil|pynvml|GPUtil|dotenv|glob)\.|os\.(system|popen|listdir|getpid)$"
-    r"|os\.path\.(get\w+|is\w+|samefile)$|.*\.l?exists$"
+    r"|os\.path\.(get\w+|is\w+|samefile)$|.*\.l?exists$|tempfile\.mk"
 )
 # What can be called again, without effects or cost.
 PURE = re.compile(
@@ -227,6 +228,12 @@ class Scope:
             return False
         return bool(PURE.match(dotted) or PROBE.match(dotted) or ENVIRONMENT.match(dotted)) and not LOCAL.match(dotted)
 
+    def assigned_attributes(self) -> set[str]:
+        """Return the attributes of modules and classes that the statements may have set."""
+        nodes = [node for statement in self.local_code() for node in ast.walk(statement)]
+        stores = [node for node in nodes if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)]
+        return {one.attr for one in stores if isinstance(self.namespace.get(root_of(one)), type | types.ModuleType)}
+
     def local_code(self) -> list[ast.stmt]:
         """Return the statements that may have run on this machine."""
         return [node for node in self.statements if not isinstance(node, Definition)] + [*self.local_functions]
@@ -262,11 +269,18 @@ def scope_around(definition: Any, name: str) -> Scope:
     if not inspect.isfunction(definition):
         return scope_of(vars(sys.modules[definition.__module__ if inspect.isclass(definition) else "__main__"]))
     scope = scope_of(definition.__globals__)
-    for outer in definition.__qualname__.split(".")[:-1] if name in definition.__code__.co_freevars else []:
-        nodes = [node for statement in scope.statements for node in ast.walk(statement)]
-        found = [node for node in nodes if isinstance(node, Function) and node.name == outer]
-        scope = scope.within(found[-1]) if found else scope
+    code = definition.__code__
+    nodes = [node for statement in scope.statements for node in ast.walk(statement)] if name in code.co_freevars else []
+    for outer in (node for node in nodes if isinstance(node, Function)):  # from the outside in
+        if any(is_source_of(node, code) for statement in outer.body for node in ast.walk(statement)):
+            scope = scope.within(outer)
     return scope
+
+
+def is_source_of(node: ast.AST, code: types.CodeType) -> bool:
+    if isinstance(node, Function):
+        return (node.name, [*node.decorator_list, node][0].lineno) == (code.co_name, code.co_firstlineno)
+    return isinstance(node, ast.Lambda) and ("<lambda>", node.lineno) == (code.co_name, code.co_firstlineno)
 
 
 @functools.lru_cache(maxsize=4096)

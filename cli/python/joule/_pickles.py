@@ -5,6 +5,7 @@ The user's functions become their names or their source, since bytecode needs th
 
 import ast
 import collections.abc
+import contextlib
 import datetime
 import enum
 import functools
@@ -22,13 +23,24 @@ from collections.abc import Collection
 from typing import Any
 
 from . import _arrays, _restore
-from ._classes import annotations_of, is_named_tuple, is_ours, is_own, key_of, own_modules, public_module_of, unwrap
-from ._origins import Function
-from ._values import STANDARD, Row, is_known_by_name
+from ._classes import (
+    annotations_of,
+    has_only_attributes,
+    is_named_tuple,
+    is_ours,
+    is_own,
+    key_of,
+    own_modules,
+    public_module_of,
+    unwrap,
+)
+from ._origins import is_source_of
+from ._values import STANDARD, Row, attributes_of, fill, is_known_by_name
 
 UNNAMED = "<source>"
 """It begins the name of a function that travels within a pickle, such as a lambda. Workers still need its globals."""
 ATOMS = (str, bytes, int, float, bool, type(None))
+OWN_PICKLING = {"__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__"}
 STRINGS_MAX = 10_000
 GENERATORS = {"Random", "RandomState", "Generator"}
 VIEWS = (collections.abc.KeysView, collections.abc.ValuesView, collections.abc.ItemsView)
@@ -82,6 +94,9 @@ class Packed(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         kind = type(value)
+        if kind is Packed:  # annotations, whose packages a worker needn't have
+            self.definitions |= value.definitions
+            return _restore.dict_if_possible, (value.data,)
         key = None if any(value is other for other in self.by_value) else name_of(value)
         if key:
             if is_own(key.partition(":")[0]):
@@ -112,7 +127,8 @@ class Packed(pickle.Pickler):
         cells = dict(zip(code.co_freevars, function.__closure__ or (), strict=True))
         names = ("__name__", "__qualname__", "__module__", "__doc__", "__defaults__", "__kwdefaults__")
         state = {name: getattr(function, name) for name in names} | vars(function)
-        state["__annotations__"] = annotations_of(function)
+        with contextlib.suppress(TypeError):
+            state["__annotations__"] = Packed(annotations_of(function))
         return _restore.function_of, (source_of(code), module, cells), state, None, None, _restore.set_attributes
 
 
@@ -136,6 +152,8 @@ def portable(value: Any) -> Any:
         return (bytes, (bytes(value),)) if kind is memoryview else (list, (list(value),))
     if kind is Row or (is_named_tuple(kind) and not is_known_by_name(kind) and not public_module_of(kind)):
         return _restore.row_of, (kind.__name__, value._fields, *value)
+    if has_only_attributes(kind) and not any(OWN_PICKLING & vars(base).keys() for base in kind.__mro__[:-1]):
+        return _restore.new_object, (kind,), attributes_of(value), None, None, fill  # without __new__ and __getattr__
     if package == "numpy" and isinstance(value, sys.modules["numpy"].generic) and value.dtype.kind in "biufU":
         return _restore.number_of, (value.dtype.str, value.item())
     is_array = package in ("numpy", "pandas") or kind.__module__ == "torch"  # a Parameter must keep its class
@@ -170,13 +188,13 @@ def name_of(value: Any) -> str | None:
 @functools.lru_cache(maxsize=4096)  # the file may be edited while it runs
 def source_of(code: types.CodeType) -> str:
     """Return the source of a function or a lambda, without its decorators."""
-    text = "".join(inspect.findsource(code)[0])
-    place, sources = (code.co_name, code.co_firstlineno), set()
-    for node in ast.walk(ast.parse(text)):
-        if isinstance(node, ast.Lambda) and place == ("<lambda>", node.lineno):
-            sources.add(f"({ast.get_source_segment(text, node)})")
-        elif isinstance(node, Function) and (node.name, [*node.decorator_list, node][0].lineno) == place:
-            sources.add("if True:\n" * bool(node.col_offset) + str(ast.get_source_segment(text, node, padded=True)))
+    lines = inspect.findsource(code)[0]
+    text, sources = "".join(lines), set()
+    nodes: list[Any] = [node for node in ast.walk(ast.parse(text)) if is_source_of(node, code)]
+    for node in nodes:
+        source, indentation = ast.get_source_segment(text, node), lines[node.lineno - 1][: node.col_offset]
+        is_lambda = isinstance(node, ast.Lambda)
+        sources.add(f"({source})" if is_lambda else f"if True:\n{indentation}{source}" if indentation else str(source))
     for shape in (names_and_constants, operator.attrgetter("co_code")):  # a line may have several lambdas
         if len(sources) > 1:
             sources = {one for one in sources if shape(_restore.code_of(one, code.co_freevars)) == shape(code)}

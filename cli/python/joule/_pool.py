@@ -99,19 +99,21 @@ class Pool:
         Variables(options).refuse_secrets(request.line, "an argument")
         with self._lock:
             definitions = {**self._definitions, **request.definitions}
-            if not self._bundle or definitions != self._definitions or not self._bundle.is_current():
+            bundle = self._bundle
+            if not bundle or definitions != self._definitions or not bundle.is_current():
                 bundle = self.bundle(options, definitions)
                 fingerprint = bundle.fingerprint()
                 if self._session and fingerprint != self._fingerprint:
                     self._session.retire()
                 self._bundle, self._fingerprint, self._definitions = bundle, fingerprint, definitions
             if not self._session or not self._session.reserve():
-                self._session = Session([self.environment.image, *COMMAND], self.map_options(self._bundle, options))
+                self._session = Session([self.environment.image, *COMMAND], self.map_options(bundle, options))
                 self._session.reserve()
                 self._sessions.add(self._session)
-            return self._session, self._bundle.classes
+            return self._session, bundle.classes
 
     def close(self) -> None:
+        self._bundle = None  # the next call reads all globals again
         close_all(self._sessions)
         for variant in list(self._variants.values()):
             variant.close()

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ._arrays import array_of
-from ._classes import unwrap
+from ._classes import has_only_attributes, is_record, unwrap
 from ._output import warn
 from ._protocol import PICKLED, STATE_DIR
 from ._values import BUILDERS, decode
@@ -58,20 +58,20 @@ class Unpickler(pickle.Unpickler):
 
 def unpickle(file: io.BufferedIOBase, subject: str, needs_same_versions: bool = False) -> Any:
     python, versions = pickle.load(file)
-    differences = [
-        f"{package} is {version} on your machine and {version_of(package)} on the worker"
+    differences = {
+        package: f"{package} is {version} on your machine and {version_of(package)} on the worker"
         for package, version in ({"Python": python} | versions).items()
         if version != version_of(package)
-    ]
-    differs = any(version != version_of(package) for package, version in versions.items())
-    if differs and needs_same_versions:
-        raise pickle.UnpicklingError("; ".join(differences))
+    }
+    text, packages = "; ".join(differences.values()), differences.keys() & versions.keys()
+    if packages and needs_same_versions:
+        raise pickle.UnpicklingError(text)
     try:
         value = Unpickler(file).load()
     except Exception as error:
-        raise pickle.UnpicklingError("; ".join([f"{subject} can't be unpickled: {error!r}", *differences])) from error
-    if any(version != version_of(package) for package, version in versions.items() if package != "Python"):
-        warn(f"{subject} may work differently, since {'; '.join(differences)}")
+        raise pickle.UnpicklingError(f"{subject} can't be unpickled: {error!r}. {text}") from error
+    if packages - {"Python"}:
+        warn(f"{subject} may work differently, since {text}")
     return value
 
 
@@ -106,7 +106,7 @@ class State:
             if name == "registry" and hasattr(owner, "dispatch"):
                 for kind, function in value.items():
                     owner.register(kind, function)
-            else:
+            elif len(self.loaded[self._files[label]]) > 1 or not refill(vars(owner).get(name), value):
                 setattr(unwrap(owner) if name.endswith("defaults__") else owner, name, value)
         except Exception as error:
             warn(f"{label} has the value that its code gives it on the worker, because {error}")
@@ -126,6 +126,18 @@ class State:
             with contextlib.suppress(Exception):
                 annotations[name] = eval(text, frame.f_globals, dict(frame.f_locals))
         return definition
+
+
+def refill(old: Any, new: Any) -> bool:
+    """Give an object another's content, if that is possible. A decorator of its module may still hold the old one."""
+    if type(old) is not type(new) or old is new:
+        return False
+    if type(old) in (dict, list, set, collections.Counter, collections.defaultdict):
+        old.clear()
+        (old.extend if isinstance(old, list) else old.update)(new)
+        return True
+    is_plain = has_only_attributes(type(old)) and not is_record(type(old))  # a record may be a shared constant
+    return is_plain and not hasattr(type(old), "__slots__") and refill(vars(old), vars(new))
 
 
 @functools.lru_cache(maxsize=4096)
@@ -156,6 +168,16 @@ def function_of(source: str, module: str, cells: dict[str, types.CellType]) -> A
 
 def unchanged(value: Any) -> Any:
     return value
+
+
+def dict_if_possible(data: bytes) -> Any:
+    with contextlib.suppress(pickle.UnpicklingError):
+        return unpickle(io.BytesIO(data), "an annotation")
+    return {}
+
+
+def new_object(kind: type) -> Any:
+    return object.__new__(kind)
 
 
 def new_cell() -> types.CellType:

@@ -1,17 +1,18 @@
-"""Finds what a script sets up in installed packages and on its machine. Workers don't run those statements."""
+"""Finds what a script sets up, other than the values that workers get. Workers don't run those statements."""
 
 import ast
 import re
 from collections.abc import Collection, Iterator
 
+from ._classes import is_own
 from ._origins import MUTATORS, Definition, Scope, root_of
 
 # Logging is left out, since workers get its settings.
 SETTER = re.compile(r"(?!.*log)(set\w*|\w*seed\w*|use|configure\w*|filterwarnings|simplefilter|register\w*)")
 
 
-def lost_settings(script: Scope, sent: Collection[str], values: Collection[str]) -> Iterator[str]:
-    """`sent` has the full names of the workers' modules and definitions, and `values` the globals that they get."""
+def lost_settings(script: Scope, sent: Collection[str], values: Collection[str], attributes: set[str]) -> Iterator[str]:
+    """`sent` has the full names of the workers' modules and definitions, and the others what they get as values."""
     code = [node for node in script.local_code() if script.dotted(ast.Name(getattr(node, "name", ""))) not in sent]
     nodes = [node for statement in code for node in ast.walk(statement)]
     unsent = [node for node in script.statements if isinstance(node, Definition) and node.name not in values]
@@ -28,7 +29,10 @@ def lost_settings(script: Scope, sent: Collection[str], values: Collection[str])
             continue
         owner = script.dotted(ast.Name(root_of(target)))
         is_seed = "seed" in getattr(target, "id", "") and not owner.startswith("__main__")
-        if is_seed or owner.partition(".")[0] in sent:
+        is_sent = not attributes.isdisjoint(getattr(part, "attr", "") for part in ast.walk(target))
+        is_store = isinstance(getattr(target, "ctx", None), ast.Store)
+        package = owner.partition(".")[0]
+        if is_seed or ((owner in sent or package in sent) and not (is_own(package) and (is_sent or not is_store))):
             yield ast.unparse(target)
     for node in nodes:
         match node:

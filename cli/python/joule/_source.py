@@ -59,7 +59,9 @@ class ModuleWriter:
         """`definitions` are those that the arguments name."""
         self._served = unwrap(target) if is_served else None  # its worker checks arguments against annotations
         self._variables = variables
-        self._attributes = Attributes()
+        assigned = scope_around(None, "").assigned_attributes()
+        self._attributes = Attributes(assigned)
+        self.sent_attributes: set[str] = set()
         self._hints: list[tuple[str, Any, Scope]] = []
         self.statements: list[Statement] = []
         self.bound: dict[str, Any] = {}
@@ -80,8 +82,9 @@ class ModuleWriter:
         self._define_all(dict(definitions), "an argument")
         while self._hints or self._attributes.has_more():
             for owner, name in self._attributes:
-                self._put(Attribute(owner, name, variables))
+                self._put(Attribute(owner, name, variables, name in assigned))
             self._bind_hints()
+        self.checks += [watch(vars(owner), name) for (_, name), owner in self._attributes.seen.items()]
 
     def _add(self, name: str, text: str, **more: Any) -> None:
         self.statements.append(Statement(name, text, **more))
@@ -94,6 +97,7 @@ class ModuleWriter:
             self._attributes.follow(definition)
             module, _, name = key.partition(":")
             scope = scope_around(definition, "")
+            self.warnings += closure_warnings(key, definition)
             if module == "__main__" and name.startswith(UNNAMED):
                 names |= self._bind_unnamed(definition, name.removeprefix(UNNAMED))
             elif module == "__main__" and name:
@@ -103,11 +107,7 @@ class ModuleWriter:
         return names
 
     def _bind_unnamed(self, function: Any, source: str) -> set[str]:
-        enclosed = function.__code__.co_freevars
-        for name in enclosed:
-            if causes := scope_around(function, name).trace(name, Origin()).describe():
-                self.warnings.append(comes_from(name, causes))
-        used = global_names(re.sub(r"\bnonlocal\b", "global", source)) - set(enclosed)
+        used = global_names(re.sub(r"\bnonlocal\b", "global", source)) - set(function.__code__.co_freevars)
         self._bind_all(used, source, function, function.__globals__)
         return used
 
@@ -133,10 +133,11 @@ class ModuleWriter:
                 raise cant_send(user, name, value, "another function uses that name for something else")
             return
         self.bound[name] = original
-        self._attributes.follow(value)
         if inspect.ismodule(value):
             self._add(name, import_of(value, name))
-        elif is_definition(original) and not is_importable(original) and original.__name__ == name:
+            return
+        self._attributes.follow(value)
+        if is_definition(original) and not is_importable(original) and original.__name__ == name:
             self._define(name, value, user, scope)
         elif module := public_module_of(value):
             self._add(name, f"from {module} import {value.__name__} as {name}")
@@ -191,16 +192,16 @@ class ModuleWriter:
 
     def _put(self, known: Attribute) -> None:
         """Add a value for something that the worker's own imports and definitions have set before."""
-        self.checks.append(watch(known.namespace, known.name))
         self.warnings += known.warnings()
         if known.packed is None:
             return
-        self.checks.append(watch_content(known.packed))
+        self.checks += [watch_content(known.packed)] if known.is_watched() else []
         text = f"{STATE}.put({known.key!r}, {known.name!r}, {known.label!r}, {known.can_be_made_anew()})"
         with self._attempt():
-            owner = self._define_all({known.key: known.owner}, known.label)
+            owner = set() if inspect.ismodule(known.owner) else self._define_all({known.key: known.owner}, known.label)
             self._define_all(known.packed.definitions, known.label)
             self._add("", text, needs=owner, packed=known.packed, is_value=True)
+            self.sent_attributes.add(known.name)
             return
         self.warnings.append(known.kept_because("its functions use something that can't be sent"))
 
@@ -228,7 +229,7 @@ class ModuleWriter:
         return False
 
     def _define(self, name: str, value: Any, user: str, scope: Scope) -> None:
-        """A function's own decorators don't run again, since their results and registrations are values."""
+        """The user's decorators of a function don't run again, since their results and registrations are values."""
         original = unwrap(value)
         layers = [layer for layer in layers_of(value) if not is_ours(layer)]
         try:
@@ -245,7 +246,7 @@ class ModuleWriter:
         is_shadowed = any(self.bound.get(other, unwrap(item)) is not unwrap(item) for other, item in enclosed.items())
         if isinstance(node, Function) and (has_state or is_shadowed) and all(map(is_own_code, layers)):
             made = Global(name, layers[0], scope, self._variables, by_value=True)
-            if made.packed:
+            if made.packed and not any(closure_warnings(*item) for item in made.packed.definitions.items()):
                 self._assign(made, user)
                 return
         if len(layers) > 1 and not node.decorator_list:
@@ -289,6 +290,13 @@ def watch_name_of(definition: Any, name: str, scope: Scope) -> Callable[[], bool
         return watch(scope.namespace, name)
     value = namespace_of(definition).get(name)
     return lambda: namespace_of(definition).get(name) is value
+
+
+def closure_warnings(key: str, definition: Any) -> list[str]:
+    """Name the variables of a pickled closure that are derived from this machine."""
+    names = definition.__code__.co_freevars if UNNAMED in key else ()
+    causes = {name: scope_around(definition, name).trace(name, Origin()).describe() for name in names}
+    return [comes_from(name, text) for name, text in causes.items() if text]
 
 
 def layers_of(value: Any) -> list[Any]:

@@ -238,9 +238,12 @@ def build(tag: str, key: str, kind: Any, parts: list[Any]) -> Any:
         return kind._make(parts)
     if tag != "$object" or not has_only_attributes(kind) or issubclass(kind, enum.Enum):
         raise ValueError(f"{key} can't be built from {tag}")
-    instance = object.__new__(kind)
-    for name, item in fields_of(parts[0]).items():
-        slot = getattr(kind, name, None)
+    return fill(object.__new__(kind), fields_of(parts[0]))
+
+
+def fill(instance: Any, fields: dict[str, Any]) -> Any:
+    for name, item in fields.items():
+        slot = getattr(type(instance), name, None)
         if isinstance(slot, types.MemberDescriptorType):
             slot.__set__(instance, item)
         else:  # setattr would run properties

@@ -221,8 +221,12 @@ def test_pip_wins_over_the_image_and_follows_its_requirements() -> None:
         ("@remote\ndef X(): yield\nfor _ in X.remote(): list(X.remote())", "unfinished generator"),
         ("import random as X\nX.rate = 1", "miss its X.rate"),
         ("import random\nX = random.Random(1)", "draw the same numbers"),
-        ("import numpy\nX = [numpy.random.default_rng(1)]\nX[0].random()", "all draw the same numbers"),
+        ("import numpy\nX = [numpy.random.default_rng(1)]\nX[0].random()", "draw the same numbers"),
         ("def make():\n  n = os.cpu_count()\n  return lambda: n\nX = [make()]", "comes from os.cpu_count"),
+        ("import enum\nclass X(enum.Enum): A = 1\nX.A.rate = 5", "miss its X.A.rate"),
+        ("class X: pass\nX.act = staticmethod(abs)", "miss its X.act"),
+        ("import own as X\nX.DONE = list(range(10**6))", "own.DONE is too large to compare"),
+        ("import own as X\nX.DONE = {'api_key': 'read from a file'}", "hosts get own.DONE, with its api_key"),
         ("class A: pass\nX = A()\nclass A: pass", "A was defined again"),
         ("import own as X\nX.DONE.set()", "own.DONE, without the changes"),
         ("X = 'main.py'", "stay on this machine: main.py"),
@@ -250,6 +254,7 @@ def test_a_difference_is_named(script: str, warning: str) -> None:
         ("class Login:\n  def read(self): self.key = os.environb[b'KEY'][3:]\nX = Login()\nX.read()", "1"),
         ("X = 1", "os.environb[b'KEY'].hex()"),
         ("X = os.environ['KEY'].swapcase()", "1"),
+        ("from urllib.parse import quote_plus\nX = {}.get(1, 'u:') + quote_plus(os.environ['KEY'])", "1"),
         ("X = eval('os.environ')['KEY']", "1"),
         ("X = 1", "{'key': os.environ['KEY']}"),
         ("X = open('prod.cfg', 'w').write(eval('os.environ')['KEY'])", "1"),
@@ -453,3 +458,62 @@ def test_workers_have_their_own_generators_without_a_seed() -> None:
     done = succeed(program)
     assert len(set(done.stdout.split())) == 2
     assert "with a seed, all workers draw the same numbers" in done.stderr
+
+
+def test_a_module_keeps_what_the_code_does_not_read() -> None:
+    program = """
+        import settings, types
+        settings.login("typed " + "password")
+        @remote
+        def work(other):
+            return [getattr(other, "token") * settings.RATE, settings.helper(other)]
+        print(work.remote(types.SimpleNamespace(token=2)))
+        --- settings.py
+        RATE = 3
+        def login(text):
+            global token
+            token = text
+        def helper(other):
+            return other.token
+    """
+    assert succeed(program).stdout == "[6, 2]\n"
+    assert not any(b"typed password" in path.read_bytes() for path in Path().glob(".cache/sent-*/joule/state/*"))
+
+
+def test_a_field_that_is_named_in_secret_stays_here() -> None:
+    program = """
+        import config
+        @joule.function(**ON, secret="DB_KEY")
+        def work():
+            return config.settings.db_key
+        print(work.remote())
+        --- config.py
+        import sys
+        sys.path.append("site-packages")
+        from dotsettings import Settings
+        settings = Settings()
+        --- site-packages/dotsettings.py
+        class Settings:
+            def __init__(self):
+                self.db_key = "from the file .env"
+    """
+    assert "its own config.settings" in run(program).stderr
+    assert not any(b"the file .env" in path.read_bytes() for path in Path().glob(".cache/sent-*/joule/state/*"))
+
+
+def test_an_annotation_needs_no_package_on_the_worker() -> None:
+    program = """
+        import functools, sys
+        sys.path.append("site-packages")
+        import frames
+        def timed(function):
+            return functools.wraps(function)(lambda rows: function(rows))
+        @remote
+        @timed
+        def work(rows: list | frames.Series):
+            return sum(rows)
+        print(work.remote([1, 2]))
+        --- site-packages/frames.py
+        class Series: ...
+    """
+    assert succeed(program).stdout == "3\n"
