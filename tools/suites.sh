@@ -99,13 +99,13 @@ its_stories TestArrayRunsOnASmallBudget TestAnAttachedRunsFilesComeThroughTheReg
 suite maps 110 cli/internal/mapper
 its_stories TestMapEnds TestBenchMap TestCheckedMap
 
-suite python 420 cli/python jobs/python
+suite python 520 cli/python jobs/python
 its_stories TestTrainThenServe TestSpawnAndDeploy TestPython
 
 suite python-programs 600 cli/python/joule cli/python/tests/programs
 its_stories TestOrdinaryPrograms
 
-suite python-oldest 600 cli/python/joule
+suite python-oldest 400 cli/python/joule
 its_stories TestOldestPython
 
 suite models 60 cli/e2e/testdata/tinymodel.py jobs/model.nomad.hcl internal/model driver/image/model.go

@@ -64,14 +64,19 @@ def key_of(definition: Any) -> str:
     """Name a class or function in the same way here and on a worker."""
     if is_importable(definition):
         return f"{definition.__module__}:{definition.__qualname__}"
-    newest = getattr(sys.modules["__main__"], definition.__qualname__, definition)
-    if inspect.isclass(newest) and newest is not definition and is_own(newest.__module__):
-        warn(f"{definition.__name__} was defined again, and workers have only one version: create its objects anew")
     return "__main__:" + str(definition.__qualname__).rpartition("<locals>.")[2]
+
+
+def warn_if_replaced(kind: type) -> None:
+    """A notebook's object may be of an earlier version of its class."""
+    if kind.__module__ == "__main__" and unwrap(getattr(sys.modules["__main__"], kind.__qualname__, kind)) is not kind:
+        warn(f"{kind.__name__} was defined again, and workers have only one version: create its objects anew")
 
 
 def public_module_of(value: object) -> str | None:
     """Return the outermost module that has a value under its name. Inner ones change between versions."""
+    if is_own(type(value).__module__):  # its __getattr__ could do anything
+        return None
     name = getattr(value, "__name__", None)
     home = getattr(value, "__module__", None) or type(getattr(value, "__self__", value)).__module__
     if not isinstance(name, str) or home == "__main__":

@@ -184,7 +184,7 @@ class Global:
 
     def _variables_within(self) -> set[str]:
         """Return the private variables whose values are in an object. Its package may have read them by itself."""
-        is_settings = hasattr(self.value, "settings_customise_sources")  # pydantic's, whose class is the user's
+        is_settings = hasattr(type(self.value), "settings_customise_sources")  # pydantic's, whose class is the user's
         if not self.packed or not (self.packed.versions or is_settings):
             return set()
         text = readable(self.packed.data)

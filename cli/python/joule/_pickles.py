@@ -33,6 +33,7 @@ from ._classes import (
     own_modules,
     public_module_of,
     unwrap,
+    warn_if_replaced,
 )
 from ._origins import is_source_of
 from ._values import STANDARD, Row, attributes_of, fill, is_known_by_name
@@ -108,8 +109,9 @@ class Packed(pickle.Pickler):
             return _restore.unchanged, (getattr(value, "__wrapped__", _restore.unchanged),)
         if kind is types.FunctionType and is_own(value.__globals__.get("__name__")):
             return self._reduce_function(value)
-        if inspect.isclass(value) or kind in (types.FunctionType, types.BuiltinFunctionType):
+        if inspect.isclass(value) or inspect.isroutine(value):
             return NotImplemented
+        warn_if_replaced(kind)
         if not isinstance(value, enum.Enum):
             self.objects[id(value)] = value
         reduced = portable(value)
@@ -152,8 +154,11 @@ def portable(value: Any) -> Any:
         return (bytes, (bytes(value),)) if kind is memoryview else (list, (list(value),))
     if kind is Row or (is_named_tuple(kind) and not is_known_by_name(kind) and not public_module_of(kind)):
         return _restore.row_of, (kind.__name__, value._fields, *value)
-    if has_only_attributes(kind) and not any(OWN_PICKLING & vars(base).keys() for base in kind.__mro__[:-1]):
-        return _restore.new_object, (kind,), attributes_of(value), None, None, fill  # without __new__ and __getattr__
+    bases = kind.__mro__[:-1]
+    is_dict = [base for base in bases if not is_own(base.__module__)] == [dict]
+    if (is_dict or has_only_attributes(kind)) and not any(OWN_PICKLING & vars(base).keys() for base in bases):
+        items = iter(dict.items(value)) if is_dict else None  # pickle would call the class's __new__ and __getattr__
+        return _restore.new_object, (kind,), attributes_of(value), None, items, fill
     if package == "numpy" and isinstance(value, sys.modules["numpy"].generic) and value.dtype.kind in "biufU":
         return _restore.number_of, (value.dtype.str, value.item())
     is_array = package in ("numpy", "pandas") or kind.__module__ == "torch"  # a Parameter must keep its class

@@ -177,7 +177,7 @@ def dict_if_possible(data: bytes) -> Any:
 
 
 def new_object(kind: type) -> Any:
-    return object.__new__(kind)
+    return dict.__new__(kind) if issubclass(kind, dict) else object.__new__(kind)
 
 
 def new_cell() -> types.CellType:

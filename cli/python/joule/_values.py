@@ -23,7 +23,7 @@ from operator import index
 from typing import Any
 
 from . import _arrays
-from ._classes import has_only_attributes, is_named_tuple, is_own, key_of
+from ._classes import has_only_attributes, is_named_tuple, is_own, key_of, warn_if_replaced
 from ._output import warn
 
 FACTORIES = {kind.__name__: kind for kind in (int, float, str, list, set, dict, collections.Counter)}
@@ -151,6 +151,7 @@ class Encoder:
         return _arrays.split(value, self._floats_as_text)
 
     def _key(self, kind: type) -> str:
+        warn_if_replaced(kind)
         self.definitions[key_of(kind)] = kind
         return key_of(kind)
 
