@@ -11,39 +11,65 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
-	"text/tabwriter"
+	"time"
 )
 
 //go:embed mutants.txt
 var list string
 
+// options choose the faults to plant.
+type options struct {
+	root, only string
+	seed       uint64
+	limit      time.Duration
+}
+
 func main() {
-	only := flag.String("run", "", "plant only faults whose name matches this `regexp`")
-	root := flag.String("root", ".", "the module's root `directory`")
+	var o options
+	flag.StringVar(&o.only, "run", "", "plant only faults whose name matches this `regexp`")
+	flag.StringVar(&o.root, "root", ".", "the module's root `directory`")
+	flag.Uint64Var(&o.seed, "seed", 0, "shuffle the faults with this `number`; 0 keeps their order")
+	flag.DurationVar(&o.limit, "for", 0, "plant no further fault after this `time`; 0 plants all")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := run(ctx, os.Stdout, *root, *only); err != nil {
+	if err := run(ctx, os.Stdout, o); err != nil {
 		fmt.Fprintln(os.Stderr, "mutants: error:", err)
 		os.Exit(1)
 	}
 }
 
+// choose returns the faults in the order in which they are planted.
+func (o options) choose() ([]*mutant, error) {
+	wanted, err := regexp.Compile(o.only)
+	if err != nil {
+		return nil, fmt.Errorf("-run: %w", err)
+	}
+	mutants, err := parse(list)
+	if err != nil {
+		return nil, err
+	}
+	mutants = slices.DeleteFunc(mutants, func(m *mutant) bool { return !wanted.MatchString(m.name) })
+	if o.seed != 0 {
+		random := rand.New(rand.NewPCG(o.seed, 0))
+		random.Shuffle(len(mutants), func(i, j int) { mutants[i], mutants[j] = mutants[j], mutants[i] })
+	}
+	return mutants, nil
+}
+
 // run plants the faults and prints what noticed each. It returns an error that
 // names every fault that none of its tests noticed, or that could not be
 // planted.
-func run(ctx context.Context, out io.Writer, root, only string) error {
-	wanted, err := regexp.Compile(only)
-	if err != nil {
-		return fmt.Errorf("-run: %w", err)
-	}
-	mutants, err := parse(list)
+func run(ctx context.Context, out io.Writer, o options) error {
+	mutants, err := o.choose()
 	if err != nil {
 		return err
 	}
@@ -52,15 +78,15 @@ func run(ctx context.Context, out io.Writer, root, only string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	var bad []error
-	n := 0
+	planted, start := 0, time.Now()
 	for _, m := range mutants {
-		if !wanted.MatchString(m.name) {
-			continue
+		if o.limit > 0 && time.Since(start) > o.limit {
+			break
 		}
-		n++
-		caught, err := m.try(ctx, root, dir)
+		planted++
+		began := time.Now()
+		caught, err := m.try(ctx, o.root, dir)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -68,10 +94,9 @@ func run(ctx context.Context, out io.Writer, root, only string) error {
 			bad = append(bad, fmt.Errorf("%s: %w", m.name, err))
 			caught = "NOT CAUGHT: " + firstLine(err.Error())
 		}
-		fmt.Fprintf(w, "%s\t%s\n", m.name, caught)
-		w.Flush()
+		fmt.Fprintf(out, "%3.0f s  %s: %s\n", time.Since(began).Seconds(), m.name, caught)
 	}
-	fmt.Fprintf(out, "%d faults planted, %d caught\n", n, n-len(bad))
+	fmt.Fprintf(out, "%d of %d faults planted, %d caught\n", planted, len(mutants), planted-len(bad))
 	return errors.Join(bad...)
 }
 
@@ -125,22 +150,35 @@ func (m *mutant) try(ctx context.Context, root, dir string) (string, error) {
 	if err := os.WriteFile(overlayPath, overlay, 0o600); err != nil {
 		return "", err
 	}
-	for _, t := range m.tests {
-		args := append([]string{"test", "-count=1", "-failfast", "-timeout=300s"}, t...)
-		cmd := exec.CommandContext(ctx, "go", args...)
-		cmd.Dir = root
-		// By GOFLAGS, the fault is also in the programs that a test builds.
-		cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlayPath, "SIM_TIME=40s", "SIM_SEED=1", "JOULE_TEST_SLOW=1")
-		b, err := cmd.CombinedOutput()
+	for _, args := range m.tests {
+		output, err := goTest(ctx, root, "-count=1 -overlay="+overlayPath, args)
 		if err == nil {
 			continue
 		}
-		if name := failed(string(b)); name != "" {
-			return name, nil
+		name := failed(output)
+		if name == "" {
+			return "", fmt.Errorf("go test %s: %w\n%s", strings.Join(args, " "), err, output)
 		}
-		return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, b)
+		// A test that fails anyway would seem to notice every fault.
+		if test := testName.FindString(name); test != "" {
+			args = append(slices.Clone(args), "-run", "^"+test+"$")
+		}
+		if output, err := goTest(ctx, root, "", args); err != nil {
+			return "", fmt.Errorf("%s also fails without the fault\n%s", name, output)
+		}
+		return name, nil
 	}
 	return "", errors.New("every test passes")
+}
+
+// goTest returns the output of go test. The flags are added to GOFLAGS, so that
+// a fault is also in the programs that a test builds.
+func goTest(ctx context.Context, root, flags string, args []string) (string, error) {
+	cmd := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off", "-failfast", "-timeout=300s"}, args...)...)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" "+flags, "SIM_TIME=40s", "SIM_SEED=1", "JOULE_TEST_SLOW=1")
+	output, err := cmd.CombinedOutput()
+	return string(output), err
 }
 
 // apply makes the change in a source.
@@ -154,10 +192,14 @@ func (c *change) apply(src string) (string, error) {
 	return strings.Replace(src, c.old, c.new, 1), nil
 }
 
-var failLine = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)`)
+var (
+	failLine = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)`)
+	testName = regexp.MustCompile(`^(Test|Fuzz)\w+`)
+)
 
 // failed is the first test that an output of go test says has failed, the most
-// particular of its subtests; "" if there is none.
+// particular of its subtests; "" if there is none. A timeout of go test doesn't
+// count, because a busy machine can cause one without any fault.
 func failed(output string) string {
 	name := ""
 	for _, f := range failLine.FindAllStringSubmatch(output, -1) {
@@ -165,8 +207,11 @@ func failed(output string) string {
 			name = f[1]
 		}
 	}
+	if strings.Contains(output, "panic: test timed out") {
+		return name
+	}
 	if name == "" && strings.Contains(output, "panic: ") && !strings.Contains(output, "[build failed]") {
-		if m := regexp.MustCompile(`(?m)^(?:=== RUN +|panic: test timed out|.*\.)(Test\w+)`).FindStringSubmatch(output); m != nil {
+		if m := regexp.MustCompile(`(?m)^(?:=== RUN +|.*\.)(Test\w+)`).FindStringSubmatch(output); m != nil {
 			return m[1] + " (panic)"
 		}
 		return "a panic"

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 )
 
@@ -36,5 +37,35 @@ func TestFailedNamesTheSubtest(t *testing.T) {
 	}
 	if got := failed("ok\n"); got != "" {
 		t.Errorf("got %q, want none", got)
+	}
+}
+
+func TestATimeoutNoticesNoFault(t *testing.T) {
+	const trace = "\n\ngoroutine 7 [running]:\nledger.TestA(0x1)\n"
+	if got := failed("panic: test timed out after 5m0s" + trace); got != "" {
+		t.Errorf("after a timeout: got %q, want none", got)
+	}
+	if got := failed("panic: overdraft" + trace); got != "TestA (panic)" {
+		t.Errorf("after a panic: got %q, want TestA (panic)", got)
+	}
+}
+
+func TestTheSeedChoosesTheSample(t *testing.T) {
+	names := func(seed uint64) []string {
+		mutants, err := options{seed: seed}.choose()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var names []string
+		for _, m := range mutants {
+			names = append(names, m.name)
+		}
+		return names
+	}
+	if !slices.Equal(names(1), names(1)) {
+		t.Error("one seed gives two orders")
+	}
+	if slices.Equal(names(1)[:5], names(2)[:5]) {
+		t.Error("two seeds give the same sample")
 	}
 }
