@@ -268,7 +268,8 @@ torture-failover: build tools ## break hosts, networks and servers under pools o
 		-args -faults $(or $(N),1000) -faults-seed $(or $(SEED),0) $(if $(DATABASE),-faults-database) -faults-out $(CURDIR)/build/torture-failover
 
 .PHONY: mutants
-mutants: ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp")
+mutants: export GOGC ?= 400
+mutants: tools ## plant faults in the code one by one; each must be noticed by a test (ARGS="-run regexp"); needs root
 	$(GO) run ./tools/mutants $(ARGS)
 
 .PHONY: fuzz

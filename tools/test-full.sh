@@ -176,6 +176,9 @@ part_race() {
 	if has_turn server-race; then step '3 minutes' race EXCEPT="driver $racing_in_background" RESULTS="$repeats"; fi
 }
 
+# The seed chooses a sample of the faults. This isn't a step in the background, where a test could fail for lack of CPU time and seem to notice a fault.
+part_mutants() { if has_turn mutants; then step '4 minutes' mutants ARGS="-seed $JOULE_TEST_SEED -for 220s"; fi; }
+
 part_hostile() { step '5 minutes' test-hostile; }
 part_guest() {
 	if has_turn guest; then step '5 minutes' test-guest; fi
@@ -218,6 +221,7 @@ all_parts() {
 
 	part_suites
 	part_race
+	part_mutants
 }
 
 if [ -n "${PART:-}" ] && ! declare -F "part_$PART" >/dev/null; then

@@ -35,7 +35,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [checks, computing, packages, e2e, suites, cashier, race, hostile, guest, container]
+        part: [checks, computing, packages, e2e, suites, cashier, race, mutants, hostile, guest, container]
     # The tests need root on Debian, with the machine's cgroups and process IDs. A task's overlay
     # file system can't lie on the container's own, so /tmp is a volume.
     container:
