@@ -41,6 +41,7 @@ func (c *confirmations) byMajority(peers []Peer, self string, since sentCall) bo
 	defer c.mu.Unlock()
 	voters, confirmed := 0, 0
 	for _, p := range peers {
+		// A non-voter has no say in elections, so its answer doesn't rule out a successor.
 		if p.Nonvoter {
 			continue
 		}
@@ -61,6 +62,8 @@ type confirming struct {
 
 // AppendEntries implements raft.Transport.
 func (t confirming) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	// The call gets its number before it is sent. If it were numbered at its answer, an old call with a slow answer would
+	// confirm a read that began after it.
 	call := sentCall{number: t.confirmed.sent.Add(1), term: args.Term}
 	err := t.Transport.AppendEntries(id, target, args, resp)
 	if err == nil && resp.Success {
@@ -72,11 +75,14 @@ func (t confirming) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 // confirmLeader returns nil if this server still led in a Raft term at some time after the call began.
 func (s *Store) confirmLeader(ctx context.Context, term uint64) error {
 	since := sentCall{number: s.confirmed.sent.Load(), term: term}
-	// This sends the heartbeats at once.
+	// VerifyLeader sends heartbeats at once. They must be numbered after since, or the read would wait for the next regular
+	// ones.
 	if err := s.await(ctx, func() error { return s.raft.VerifyLeader().Error() }); err != nil {
 		return s.opError("verify leader", err)
 	}
 	for {
+		// Take the channels before looking at the state. An answer that came between the two steps would otherwise wake
+		// nobody.
 		answered, deposed := s.confirmed.changed.next(), s.leadership.next()
 		confirmed := s.confirmed.byMajority(s.Peers(), s.cfg.ID, since)
 		if s.LeaderTerm() != term {

@@ -85,6 +85,7 @@ func (in *inbound) install(r *raft.Raft, call raft.RPC, term uint64, down <-chan
 			caller <- response
 			return
 		case other := <-in.Transport.Consumer():
+			// A leader of another Raft term gets no success, because it would count that as proof that it still leads.
 			if isHeartbeat(other.Command, term) && r.CurrentTerm() == term {
 				header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
 				other.Respond(&raft.AppendEntriesResponse{RPCHeader: header, Term: term, LastLog: r.LastIndex(), Success: true}, nil)

@@ -73,6 +73,7 @@ func (in *inbound) answerKnownSnapshot(call raft.RPC, snapshot *raft.InstallSnap
 }
 
 // skipSnapshot answers a call after reading its snapshot, which stands before the connection's next call.
+// It needs its own goroutine, or the leader's heartbeats would wait until a large snapshot has been read.
 func skipSnapshot(call raft.RPC, response any, err error) {
 	_, _ = io.Copy(io.Discard, call.Reader) // a broken connection fails the answer too
 	call.Respond(response, err)

@@ -74,6 +74,8 @@ func (s *Store) HandOver(ctx context.Context, to Peer) error {
 	if s.raft.State() != raft.Leader {
 		return s.notLeader()
 	}
+	// The library's LeadershipTransfer goes through its main loop, which may be waiting for the disk. So the request is sent
+	// directly.
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(s.cfg.ID), Addr: []byte(s.addr)}
 	sent := make(chan error, 1)
 	go func() {
@@ -87,6 +89,8 @@ func (s *Store) HandOver(ctx context.Context, to Peer) error {
 			return fmt.Errorf("hand over to %q: %w", to.ID, err)
 		}
 	}
+	// Step aside only once the voter has the request. Otherwise no server would lead, while this one's heartbeats still
+	// prevent an election.
 	s.handedOver.Store(term)
 	s.abandoned.notify()
 	s.leadership.notify()

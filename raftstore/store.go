@@ -210,7 +210,9 @@ func (s *Store) openLog() (*failStop, error) {
 		return nil, err
 	}
 	s.markFile = m.f
-	if err := pagecache.Purge(s.cfg.Dir); err != nil { // the directories may be new
+	// An earlier process may have created the directories without syncing their names. A power cut could then take the whole
+	// log away.
+	if err := pagecache.Purge(s.cfg.Dir); err != nil {
 		return nil, err
 	}
 	w, err := openWAL(dir, s.cfg.segmentBytes, m, newHCLogger(s.log, "raft.log"))

@@ -37,7 +37,8 @@ var _ pagecache.Purger = (*boltMeta)(nil)
 func (*boltMeta) Purge(dir string, names ...string) error { return pagecache.Purge(dir, names...) }
 
 func openWALIn(dir string, segmentBytes int, meta types.MetaStore, vfs types.VFS, m mark, log hclog.Logger) (*wal.WAL, error) {
-	// This also syncs the segments' names, which the library does only for files that this process has created.
+	// A vote that is only in the page cache would be forgotten at a power cut, and this server could vote twice in one Raft
+	// term. The purge also syncs the segments' names, which the library does only for files that this process has created.
 	if err := pagecache.PurgeIn(meta, dir, metadb.FileName); err != nil {
 		return nil, err
 	}
@@ -131,6 +132,8 @@ func renewTail(dir string, meta types.MetaStore, filer types.SegmentFiler, m mar
 	if err := meta.CommitState(state); err != nil {
 		return err
 	}
+	// The mark moves only after the copy has replaced the old segment. If it moved first, a start after a crash would take
+	// the old segment's unsynced entries for written.
 	return m.set(last)
 }
 

@@ -29,13 +29,17 @@ func (d *Desk) payOut(ctx context.Context, name string) error {
 			return it.Held != "" || it.Blocked != "" && it.State != Sent || !slices.Contains(states, it.State)
 		})
 	}
+	// A withdrawal is claimed in the ledger before any money leaves. Otherwise its owner could cancel it while the payment
+	// is on its way, and have the money twice.
 	for _, it := range in(New) {
 		if err := d.claim(ctx, payer, it); err != nil {
 			return err
 		}
 	}
 	payErr := payer.Pay(ctx, d, in(Claimed, Sent))
-	open, err := d.Store.OpenItems(d.provider.Name()) // only what is on disk goes to the ledger
+	// Only what is on disk goes to the ledger. An outcome that is only in memory would be forgotten at a crash, and the
+	// store would then contradict the ledger.
+	open, err := d.Store.OpenItems(d.provider.Name())
 	for _, it := range open {
 		if err == nil && it.Held == "" && (it.State == Paid || it.State == Failed) {
 			err = d.finish(ctx, it)
@@ -82,6 +86,8 @@ func (d *Desk) payouts(ctx context.Context, name string) (payouts []*Item, _ err
 	for _, it := range open {
 		switch w := byID[it.Withdrawal]; {
 		case it.Kind != Payout:
+		// A withdrawal is known by its number and its time. A restored ledger may have given the number to another
+		// withdrawal, which this item's payment must not confirm.
 		case w.GetRequestedUnixMs() != it.RequestedMs:
 			err = d.ended(ctx, it)
 		case w.GetClaimedBy() != name && (it.State == Claimed || it.State == Sent && w.GetClaimedBy() != ""):
@@ -180,6 +186,8 @@ func (d *Desk) adopt(tx *Tx, w *joulev1.Withdrawal, name string) {
 	}
 	it := &Item{Payment: Payment{Kind: Payout, Account: w.Account, Currency: money.Currency(w.Currency), Amount: w.Amount},
 		ID: payoutID(w.Id), Provider: d.provider.Name(), State: New, Withdrawal: w.Id, RequestedMs: w.RequestedUnixMs, To: w.To}
+	// A claim under this cashier's name shows that a store was lost. The money may have left, so the item is held instead of
+	// paid again.
 	if by := w.GetClaimedBy(); by == name {
 		it.State, it.Held = Sent, "it is claimed under this cashier's name, but isn't in its store: find out whether it was paid"
 	} else if by != "" {

@@ -75,6 +75,8 @@ func (a *Archived) store(ctx context.Context, fs *unpackFS, dir string, prev *co
 	if !bytes.HasPrefix(a.Stub, []byte(stubMagic)) || c.last <= prev.last || !bytes.Equal(c.head[:], appendHeader(nil, prev.last+1, prev.digest)) {
 		return nil, fmt.Errorf("the other server's %s doesn't continue block %d", filepath.Base(path), prev.last)
 	}
+	// The stub makes the segment part of this journal, so it is written last. Otherwise a crash could leave a segment
+	// without its index, or one whose blocks this server's archive doesn't have.
 	if err := fs.probe(ctx, path, c); err != nil {
 		return nil, err
 	}

@@ -42,7 +42,8 @@ func (j *Journal) condense(ctx context.Context, ids []ledger.LeaseID, before led
 	for i := range c.leases {
 		keys[i], all[i] = uint64(c.leases[i].id), i
 	}
-	// Read the growing last segment under the lock. Earlier segments don't change.
+	// The growing last segment is read under the same hold of the lock as the journal's shape. Otherwise the sums could
+	// include a block that the returned digest doesn't cover. Earlier segments don't change.
 	j.mu.RLock()
 	s, err := j.shapeNow()
 	var tail pieces
@@ -60,6 +61,8 @@ func (j *Journal) condense(ctx context.Context, ids []ledger.LeaseID, before led
 			return nil, err
 		}
 		last = next - 1
+		// A closed period's bill names the last entry and the digest of that period. With the journal's present end, the
+		// same bill would change with every new block.
 		if last < s.seq {
 			if s.entries, s.digest, err = j.upTo(ctx, last); err != nil {
 				return nil, err

@@ -21,9 +21,9 @@ const (
 	uploadTimeout = 30 * time.Minute
 )
 
-// Compress compresses the full segments but the newest, in a quarter of one processor's time.
-// Appending and reading go on, also after an error. Only one of Compress, MoveToArchive and
-// Close may run at a time.
+// Compress compresses the full segments but the newest, in a quarter of one processor's time. Appending and reading go on,
+// also after an error. Only one of Compress, MoveToArchive and Close may run at a time. Replacements share the file
+// partialName, so two at once could put one segment's bytes under another's name.
 func (j *Journal) Compress(ctx context.Context) error {
 	slow := throttler{began: time.Now(), closing: ctx.Done()}
 	for ; ctx.Err() == nil; j.compressed++ {
@@ -114,7 +114,8 @@ func (j *Journal) probePrevious(ctx context.Context) error {
 }
 
 // move replaces a segment with its stub, once its blocks are checked and the archive has
-// returned every byte.
+// returned every byte. The stub overwrites this server's only copy. Damage that these checks missed would show only when an
+// old bill or an audit needs the blocks.
 func (j *Journal) move(ctx context.Context, seg segment, meta indexMeta) error {
 	slow := throttler{began: time.Now(), closing: ctx.Done()}
 	s, err := scanSegment(j.fs, seg)
@@ -180,6 +181,8 @@ func replaceFile(fs FS, path string, write func(io.Writer) error, check func(Rea
 	if err != nil {
 		return err
 	}
+	// The content is synced before the rename. In the other order, a power cut could leave the name on an empty file, with
+	// the old file gone.
 	if err = errors.Join(write(f), f.Sync(), f.Close()); err == nil && check != nil {
 		var written Reader
 		if written, err = fs.Open(partial); err == nil {

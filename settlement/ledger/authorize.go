@@ -35,6 +35,8 @@ func (l *Ledger) Authorize(now Time, key string, o *Order) (waits bool, _ Result
 	if res := l.checkOthersPayouts(now, o); res.Code != CodeOK {
 		return false, res
 	}
+	// A signature is checked even where none is required. Otherwise the audit log could show a command as signed by somebody
+	// who never gave it.
 	if signed || o.Signed() {
 		return quorum, l.checkSignature(now, key, o)
 	}

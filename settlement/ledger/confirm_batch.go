@@ -28,6 +28,8 @@ func (l *Ledger) confirmBatch(c *ConfirmBatch) Result {
 	if res, ok := ck.result(); !ok {
 		return res
 	}
+	// All withdrawals are checked before the first is confirmed. The ledger can't roll a command back, so a later refusal
+	// would leave a part of the batch confirmed.
 	extends := false
 	for i, id := range c.Withdrawals {
 		if slices.Contains(c.Withdrawals[:i], id) {

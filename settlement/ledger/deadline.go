@@ -70,6 +70,8 @@ func (l *Ledger) backdateLeaseDeadline(c *BackdateLeaseDeadline) Result {
 	if le.Reason != CloseNone {
 		return refuse(CodeClosed, "lease %d has ended", c.Lease)
 	}
+	// The deadline never falls before the time that is billed. checkDeadline refuses such a lease, so no server could
+	// restore a snapshot that has it.
 	billedUntil := later(le.Opened, le.Billed.WallMs+le.Standby.WallMs+1)
 	until := max(l.now-Time(min(c.AgoMs, uint64(l.now))), billedUntil)
 	if old := l.deadlineOf(c.Lease); old == 0 || until < old {

@@ -44,7 +44,8 @@ type undone struct {
 	toStake   NJ
 }
 
-// settleUndone must follow the transfers that undo a fine or a payout. b may be nil.
+// settleUndone must follow the transfers that undo a fine or a payout. The fines that it takes again are limited by the
+// supplier's balance, so they would otherwise miss the JOULE that comes back. b may be nil.
 func (l *Ledger) settleUndone(b *claimBook, u undone) {
 	if !l.follows(RevisionUndo) {
 		l.settleBook(b, anyAmount)
@@ -90,7 +91,8 @@ func (l *Ledger) finesToRetake(u undone) (fines []*Fine) {
 			fines = append(fines, l.fines.edit(int(id)))
 		}
 	}
-	// A restored ledger lists fines by ID, and any other by their issue.
+	// A restored ledger lists fines by ID, and any other by their issue. Without the sort, two servers could give the JOULE
+	// to different fines, and their ledgers would diverge.
 	slices.SortFunc(fines, func(a, b *Fine) int { return cmp.Or(cmp.Compare(a.Issued, b.Issued), cmp.Compare(a.ID, b.ID)) })
 	return fines
 }
@@ -148,6 +150,7 @@ func (l *Ledger) retake(f *Fine, balance, stake NJ) {
 
 	s := l.suppliers.get(int(f.Plan.Supplier))
 	t := Transfer{Reason: ReasonFine, Ref: retakenRef(f.ID)}
+	// A final fine's escrow is never paid out again, so JOULE that went there would be stuck.
 	to := treasuryJoule
 	if f.State != FineFinal && fromBalance+fromStake > 0 {
 		to = l.escrowAccount()

@@ -8,13 +8,16 @@ const (
 	KeptMsMin = 35 * dayMs
 	// BriefKeyMs is how long the key of a brief command is kept at least. It goes within twice that time.
 	BriefKeyMs = dayMs
-	// forgetMax bounds how many leases, keys or rates one Forget looks at.
+	// forgetMax bounds how many leases, keys or rates one Forget looks at. Commands are applied one at a time, so a whole
+	// round at once would hold up every usage record and failover.
 	forgetMax = 4096
 )
 
 // Forget does a bounded part of the daily work of forgetting, or nothing if none is due. It has no
 // key, and moves no money. The leader proposes it when Ledger.ForgetDue says so, once every server
 // knows it: before the first Forget, the ledger keeps everything, as older servers do.
+// It is a command so that all servers forget at the same point of the log. Otherwise one could pay a late record that
+// another refuses.
 type Forget struct{}
 
 // Kind implements Command.
@@ -91,6 +94,8 @@ func (l *Ledger) beginRound() {
 		l.unsorted, l.keys = l.keys, keyTable{}
 	}
 	l.forgetting.Turned, l.forgetting.Next = l.now, 1
+	// Brief keys live for two rounds. With one, a key that was stored just before a round would go at once, and a retry of
+	// its command would be applied again.
 	l.brief[0], l.brief[1] = keyTable{}, l.brief[0]
 	l.earningsHolds = l.allHolds(l.now)
 }

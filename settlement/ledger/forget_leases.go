@@ -79,6 +79,7 @@ func (l *Ledger) forgetLeases() {
 }
 
 // disputedLeases returns the leases that an open fine or a waiting correction names.
+// They stay in memory, because the fine's remedy and the correction still need the lease's totals.
 func (l *Ledger) disputedLeases() map[LeaseID]bool {
 	leases := map[LeaseID]bool{} // never ranged over
 	for _, item := range l.due {
@@ -175,6 +176,7 @@ func (l *Ledger) addToPast(id LeaseID, le *LeaseRow) {
 	if id > past.Last {
 		past.Last, past.Budget = id, le.Budget
 	}
+	// A job with a budget keeps its sum. Otherwise forgetting its leases would give it the whole budget again.
 	if past.Budgeted || job.pooled || l.lists.ofJob.get(int(le.Job)).n > 0 {
 		l.keepJobName(le.Job)
 		return

@@ -27,6 +27,7 @@ func (l *Ledger) Fork() *Ledger {
 	for _, s := range [...]*idSet{&f.pending.idSet, &f.hasExtra.idSet, &f.lists.open.idSet, &f.lists.under} {
 		s.borrowed = true
 	}
+	// Without Clip, an append could write into spare room that l and other forks share.
 	f.rates, f.marks, f.orders.waiting = slices.Clip(f.rates), slices.Clip(f.marks), slices.Clip(f.orders.waiting)
 	f.cloneSmallTables()
 	return &f
@@ -44,7 +45,8 @@ func (l *Ledger) forkSlabs() {
 	}
 }
 
-// cloneSmallTables copies the tables that don't grow with the number of leases.
+// cloneSmallTables copies the tables that don't grow with the number of leases. A new table of the ledger belongs here or in
+// forkSlabs. Otherwise a dry run would change the real ledger on one server, and the servers would diverge.
 func (l *Ledger) cloneSmallTables() {
 	l.due, l.restrictions, l.web.rows = slices.Clone(l.due), slices.Clone(l.restrictions), slices.Clone(l.web.rows)
 	l.addresses, l.claimed, l.started = slices.Clone(l.addresses), slices.Clone(l.claimed), slices.Clone(l.started)

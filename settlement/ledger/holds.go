@@ -109,6 +109,8 @@ func (l *Ledger) surplusOf(id LeaseID, le *LeaseRow) (surplus, bool) {
 	if owed > 0 && !le.Deferred || le.HeldNUSD-owed > plus(le.Slice, le.Slice) {
 		return surplus{}, false
 	}
+	// A host reports its work afterwards. If another lease could take the money for that time, the next record would find
+	// the hold too small, and the supplier could go unpaid for work that is done.
 	age := uint64(l.now - le.Opened)
 	unreported := age - min(age, le.Billed.WallMs+le.Standby.WallMs)
 	keep := plus(plus(owed, minimum), le.mostFor(l.extraOf(id), uint32(min(unreported, SliceMsMax))))
@@ -125,6 +127,8 @@ func (l *Ledger) findSurplus(id LeaseID, le *LeaseRow, want NUSD) (found []surpl
 	}
 	for at := l.running.first(le.Customer); at != 0 && (left.budget > 0 || left.funds > 0); at = l.running.next(at) {
 		other := l.leases.get(int(at))
+		// Another job's surplus returns to the balance, but doesn't raise this job's budget. Once only the budget lacks,
+		// taking that surplus would shrink a hold for nothing.
 		if at == id || left.funds <= 0 && other.Job != le.Job {
 			continue
 		}

@@ -14,6 +14,7 @@ type scopedKey struct {
 const scopedPrefix = "\xfe"
 
 // scopeKey returns a key as the rules in force store it. Before RevisionScopedKeys all givers share one scope.
+// In a shared scope, one person can use a key first, and so make another's command fail.
 func (l *Ledger) scopeKey(giver, key string) scopedKey {
 	if !l.follows(RevisionScopedKeys) {
 		return scopedKey{giver: giver, given: key, stored: key}

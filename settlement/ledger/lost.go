@@ -92,6 +92,8 @@ func (l *Ledger) startRecovery(c *StartRecovery) Result {
 		return res
 	}
 	n := skipReserve + skipPerSecond*uint64(max(c.At-c.Since, 0))/1000
+	// Epochs are skipped too. A host may hold one from the lost history, and if that number were given out again, two tasks
+	// would be acknowledged for one slot.
 	epoch := l.firstEpoch()
 	for _, p := range l.pools.all() {
 		epoch = max(epoch, p.epoch)
@@ -106,7 +108,8 @@ func (l *Ledger) startRecovery(c *StartRecovery) Result {
 		p.epoch = r.Epochs.Through
 		p.memo.version += n
 	}
-	l.web.remove(func(*WebSession) bool { return true }) // some may have been ended since
+	// All sessions end, because a session that was revoked in the lost history would otherwise be valid again.
+	l.web.remove(func(*WebSession) bool { return true })
 	l.note(&r)
 	return Result{ID: uint64(len(l.recoveries))}
 }
@@ -177,7 +180,8 @@ func (l *Ledger) LostEpoch(id LeaseID, epoch uint32) bool {
 	return at.Pool != 0 && epoch > at.Last
 }
 
-// restoreRecoveries comes before the tables whose numbers it decides.
+// restoreRecoveries must run before the tables of leases, withdrawals and invoices are restored. They find a row by its
+// number less the skipped ones, so without the gaps every later row would get the wrong number.
 func (l *Ledger) restoreRecoveries(st *State) error {
 	var before Recovery
 	for i, r := range st.Recoveries {

@@ -52,7 +52,8 @@ func (l *Ledger) safeDelayMs(id LeaseID, seq, ageDivisor uint64) uint64 {
 	// The hold must still have its minimum when the next record arrives.
 	sliceMs := l.leaseTerms.get(int(id)).sliceMs
 	delay = min(delay, uint64(sliceMs-min(sliceMs, holdMinMs)))
-	// Reports and invoices count a charge for the day on which it is recorded.
+	// Reports and invoices count a charge for the day on which it is recorded. A wait past midnight would move usage to the
+	// next day, or to the next month's invoice.
 	const day = 24 * hourMs
 	return min(delay, day-uint64(l.now)%day)
 }

@@ -109,6 +109,8 @@ func (l *Ledger) revise(key string, to Revision) Result {
 		return refuse(CodeInvalid, "key must be empty for a revision of the rules, got %s", quote(key))
 	}
 	l.refused = [2]keyTable{}
+	// A cluster can skip releases, so each revision on the way converts the state in its turn. Later rules rely on those
+	// conversions.
 	for l.revision < to {
 		l.revision++
 		switch l.revision {
@@ -128,6 +130,8 @@ func (l *Ledger) revise(key string, to Revision) Result {
 // Revision returns the revision whose rules are in force, or 0 before the first.
 func (l *Ledger) Revision() Revision { return l.revision }
 
+// follows reports whether a revision's rules are in force. The code of the earlier rules must stay, because a server that
+// replays older commands under newer rules would get other digests than the journal has.
 func (l *Ledger) follows(r Revision) bool { return l.revision >= r }
 
 // checkFollows refuses a command whose state only the snapshots of a later revision can hold.

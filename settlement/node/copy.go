@@ -26,6 +26,8 @@ func (n *Node) WithCopy(ctx context.Context, fn func(*ledger.Ledger)) error {
 	var writing sync.WaitGroup
 	writing.Go(func() { w.CloseWithError(wire.WriteState(w, capture.State(), nil)) })
 	l, _, err := wire.ReadSnapshot(r)
+	// Closing the pipe ends a writer whose reader has failed. The writer must have ended before Release, after which
+	// commands change the captured pages in place.
 	_ = r.Close()
 	writing.Wait()
 

@@ -76,7 +76,8 @@ func (n *Node) carry(ctx context.Context, envs []ledger.Envelope) ([]ledger.Resu
 	if errors.Is(unknown, context.DeadlineExceeded) { // the deadline was ours, and callers would take it for theirs
 		return nil, ErrUnknownOutcome
 	}
-	// A later attempt's refusal says nothing about that one (rule P4).
+	// A later attempt's refusal says nothing about the attempt that may have reached a log (rule P4). A caller who was told
+	// that nothing has happened might try again with a new key, and the money would move twice.
 	return nil, fmt.Errorf("%w: %w", ErrUnknownOutcome, unknown)
 }
 

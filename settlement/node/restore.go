@@ -36,7 +36,8 @@ func (n *Node) RestoreBackup(ctx context.Context, path string) (index uint64, er
 	if block, _ := n.Position(); block > 0 {
 		return 0, fmt.Errorf("its last block is %d: %w", block, ErrHistory)
 	}
-	// What is under way is applied after this.
+	// The flag keeps new commands out, but earlier ones may still be under way. The barrier applies them, so that the next
+	// check sees them. Otherwise the backup's blocks could be mixed with another history.
 	if err := n.store.Barrier(ctx); err != nil {
 		return 0, err
 	}
@@ -96,6 +97,8 @@ func (n *Node) unpackBackup(path string, state io.Writer) error {
 	if err := results[0].Err(); err != nil {
 		return fmt.Errorf("start the recovery: %w", err)
 	}
+	// The backup's blocks must be on disk before the snapshot that covers them. They are in no Raft log, so after a power
+	// cut nothing could replay them.
 	if err := n.machine.syncJournal(); err != nil {
 		return err
 	}
@@ -104,6 +107,8 @@ func (n *Node) unpackBackup(path string, state io.Writer) error {
 
 // replicateState makes the snapshot that was just written to a file the cluster's state. It
 // returns when a majority has it, which takes as long as they need to fetch the journal.
+// The caller can't cancel it: this server's journal already has the backup's blocks, and would be left with a history that
+// the cluster lacks.
 func (n *Node) replicateState(state *os.File) (index uint64, err error) {
 	size, err := state.Seek(0, io.SeekCurrent)
 	if err != nil {

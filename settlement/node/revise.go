@@ -16,6 +16,8 @@ func (n *Node) reviseRules(ctx context.Context) error {
 	if current == ledger.RevisionLast || !n.store.IsLeader() {
 		return nil
 	}
+	// Take the newest revision that every server knows. An older server would stop at any other, and the cluster could lose
+	// its majority in the middle of an upgrade.
 	for revision := ledger.RevisionLast; revision > current; revision-- {
 		cmd := revision.Command()
 		if n.peers == nil || n.peers.AllApply(uint32(cmd.Kind())) {

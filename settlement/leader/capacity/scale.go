@@ -97,6 +97,8 @@ func (c *Controller) applyCount(ctx context.Context, p *pool, s *services.Servic
 	k.due = now.Add(checkEvery) // set before the call, so that a change during the call isn't postponed
 	why, given := p.size.Why(), k.lastSet
 	c.inFlight.Go(func() {
+		// Nomad is called without mu, which all pools share. One slow call would otherwise keep every pool from following
+		// its users.
 		allowed := c.withinQuota(ctx, s, len(members), want)
 		g, fewer, err := c.setCount(ctx, s, allowed, given, held, why)
 		c.mu.Lock()
@@ -154,6 +156,8 @@ func (c *Controller) setCount(ctx context.Context, s *services.Service, want, gi
 		return g, 0, err
 	}
 	fewer = g.Count - want
+	// Nomad chooses the allocations to stop, and knows nothing of slots. Lowering the count now would stop a task that
+	// serves users, even if a standby could have gone instead.
 	if slices.ContainsFunc(g.Ending(fewer), func(alloc string) bool { return held[alloc] }) {
 		return g, fewer, nil
 	}

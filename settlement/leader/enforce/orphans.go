@@ -205,6 +205,7 @@ func (o *Orphans) judge(ctx context.Context, lease *ledger.Lease, state *orphan)
 	}
 	gotMoreTime := state.limit != 0 && limit > state.limit
 	if lease.Deadline == 0 || gotMoreTime || mayLackHandover {
+		// At least a millisecond is left, because 0 would lift the deadline.
 		left := max(limit+unreachableGrace-time.Since(state.since), time.Millisecond)
 		if err := o.setDeadline(ctx, lease.ID, left); err != nil {
 			state.nextAsk = time.Now().Add(orphanMargin)
@@ -215,7 +216,8 @@ func (o *Orphans) judge(ctx context.Context, lease *ledger.Lease, state *orphan)
 	return nil
 }
 
-// setDeadline ends a lease's paid time after so long, or lifts its deadline for 0.
+// setDeadline ends a lease's paid time after so long, or lifts its deadline for 0. Its key is random, because a deadline can
+// be set, lifted and set again. The ledger would take a fixed key for a repeat, and keep the old deadline (rule M7).
 func (o *Orphans) setDeadline(ctx context.Context, id ledger.LeaseID, left time.Duration) error {
 	return o.submit(ctx, rand.Text(), &ledger.SetLeaseDeadline{Lease: id, Ms: uint64(left.Milliseconds())})
 }

@@ -314,7 +314,9 @@ func (e *Evictor) evict(ctx context.Context, h host, p *history) error {
 		}
 	}
 	if silent, _ := e.d.Heard(h.id); silent < silence.Quiet {
-		return nil // it has returned while the other servers were asked
+		// The host has returned while the other servers were asked. Nomad can't take a purge back, so its tasks would be
+		// lost for nothing.
+		return nil
 	}
 	nodes, err := e.d.Nomad.Evict(ctx, h.name)
 	if errors.Is(err, runwait.ErrWaiting) {
