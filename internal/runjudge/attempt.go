@@ -119,6 +119,8 @@ func (f *Facts) judgeAttempt(attempt *joulev1.RunAttempt) {
 		return
 	}
 	attempt.EndedUnixMs = time.Unix(0, a.ModifyTime).UnixMilli()
+	// A lost allocation's exit doesn't count, even if its host returns and reports one. Its replacement may be running, and
+	// the run would have two results.
 	if end := Termination(state); end != nil && !WasLost(a) {
 		f.judgeTermination(attempt, end)
 		return
@@ -173,6 +175,8 @@ func (f *Facts) judgeTermination(attempt *joulev1.RunAttempt, end *api.TaskEvent
 		f.judgeExit(attempt, end)
 	case f.LeaseCauses[attempt.AllocId] != "": // a host's word can't restart what the servers have stopped
 		attempt.Cause = f.LeaseCauses[attempt.AllocId]
+	// A host's claim of idleness counts only with --stop-idle. Otherwise a record could name a limit that the customer never
+	// set.
 	case code == startcode.Idle && f.StopIdle > 0:
 		attempt.Cause, attempt.Detail = joulev1.RunCauseIdle, fmt.Sprintf("it was idle for %v (--stop-idle)", f.StopIdle)
 	case code == startcode.NoClient:

@@ -44,6 +44,8 @@ func Blame(failed *api.AllocationListStub, allocs []*api.AllocationListStub) sta
 	}
 	here, anywhere := 0, 0
 	for _, a := range allocs {
+		// Later allocations don't count, or the blame for an old failure would change, and with it the number of tries that
+		// are left.
 		if a.CreateIndex > failed.CreateIndex || startcode.Of(StartFailure(a)).Fault() != startcode.Card {
 			continue
 		}

@@ -61,7 +61,8 @@ func StateOf(job *api.Job) JobState {
 	return Live
 }
 
-// Facts is what is known of a run. Read the job before its allocations, so that a dead job lacks none of them.
+// Facts is what is known of a run. Read the job before its allocations, so that a dead job lacks none of them. In the other
+// order, a replacement could run and end between the two reads, and the run would be judged by the attempt before it.
 type Facts struct {
 	Job      JobState
 	Allocs   []*api.AllocationListStub // oldest first
@@ -104,6 +105,8 @@ func Judge(run *joulev1.Run, f Facts) Verdict {
 		}
 	}
 	for _, attempt := range run.Attempts {
+		// An attempt is judged only until it has a cause. Nomad later forgets the allocation, and a host that returns can
+		// change its status, so a second judgement could contradict what the customer was told.
 		if attempt.Cause == "" {
 			f.judgeAttempt(attempt)
 		}
@@ -185,7 +188,9 @@ func (f *Facts) tally(run *joulev1.Run) (t tally) {
 
 // canGoOn reports whether the last attempt has ended for a reason that another attempt needn't meet.
 func (f *Facts) canGoOn(run *joulev1.Run, v Verdict) bool {
-	if v.Alloc == nil || run.EndedUnixMs != 0 && run.EndedUnixMs == v.Attempt.EndedUnixMs { // its end may have been announced
+	// A run whose end is recorded stays ended. `joule wait` or a notification may have announced that end, and the customer
+	// would pay for an attempt that nobody waits for.
+	if v.Alloc == nil || run.EndedUnixMs != 0 && run.EndedUnixMs == v.Attempt.EndedUnixMs {
 		return false
 	}
 	t := f.tally(run)

@@ -46,7 +46,8 @@ type Queue struct {
 	QuotaOf func(customer string) admission.Quota
 	// Managed returns nil if this server may change customers' jobs.
 	Managed func(context.Context) error
-	// IsUnderstood reports whether every server would release a held run as leader.
+	// IsUnderstood reports whether every server would release a held run as leader. Until then no run is held, because it
+	// would wait for as long as an older server leads.
 	IsUnderstood func() bool
 	Log          *slog.Logger
 
@@ -97,6 +98,7 @@ func (q *Queue) Submit(ctx context.Context, job *api.Job, submitter string, isNe
 }
 
 // stamp overwrites what the customer may have written. Another version of the same try keeps its age.
+// A customer could otherwise pass the queue with an earlier time or a higher priority.
 func (q *Queue) stamp(ctx context.Context, job *api.Job, submitter string) error {
 	old, err := q.stored(ctx, job)
 	if err != nil {
@@ -131,7 +133,9 @@ func (q *Queue) passes(ctx context.Context, job *api.Job) (passes bool, warning 
 	id := nomad.JobID{Namespace: *job.Namespace, ID: *job.ID}
 	spec := &nomadstate.Spec{Demand: admission.Demand(job), Images: nomadstate.ImagesOf(job), IsRun: true,
 		IsQueued: job.Meta[runjudge.QueuedMeta] != "", Waiting: nomadstate.WaitingOf(job)}
-	mayPass := !quota.Waits && !spec.IsQueued // with such a quota, two servers could each let a run pass
+	// Any server takes submissions, and two could each see room for one more run in a quota. So only the leader starts the
+	// runs of a customer who waits for a quota.
+	mayPass := !quota.Waits && !spec.IsQueued
 	if len(v.waiting) == 0 {
 		hasRoom, err := q.Market.HasRoom(ctx, job)
 		if hasRoom || err != nil {

@@ -39,6 +39,8 @@ func (q *Queue) Run(ctx context.Context) {
 	r := &releaser{Queue: q, refused: map[uint64]time.Time{}, began: time.Now()}
 	defer r.remember(nil)
 	for ctx.Err() == nil {
+		// The channel is taken before the look. A change during the look would otherwise go unnoticed until the next
+		// timeout.
 		changed, began := q.State.Changed(), time.Now()
 		released, err := r.releaseNext(ctx)
 		if err != nil {
@@ -71,6 +73,8 @@ func (r *releaser) releaseNext(ctx context.Context) (released bool, _ error) {
 	if err := r.Managed(ctx); err != nil {
 		return false, err
 	}
+	// An old view can show room or quota that another run has taken. A second run would be released for it, and Nomad, which
+	// knows no turns, would decide between the two.
 	if err := r.State.Sync(ctx); err != nil {
 		return false, err
 	}
@@ -78,6 +82,8 @@ func (r *releaser) releaseNext(ctx context.Context) (released bool, _ error) {
 	if next == nil {
 		return false, err
 	}
+	// The index names the definition that was judged. If the customer has replaced it, the release fails, since the new one
+	// may ask for more.
 	err = r.Market.Release(ctx, next.job, next.index, next.barred)
 	if err == nil {
 		r.mu.Lock()

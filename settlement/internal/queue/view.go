@@ -36,6 +36,7 @@ type waiter struct {
 }
 
 // gather reads the jobs before the allocations, so that a job which is placed meanwhile counts twice rather than not at all.
+// Counting it twice only delays a run, but missing it would let its customer exceed the quota.
 func (q *Queue) gather(ctx context.Context) (*view, error) {
 	v := &view{waiting: map[nomad.JobID]*waiter{}, used: map[nomad.JobID]admission.Room{}}
 	wanted := map[nomad.JobID]admission.Room{}
@@ -64,6 +65,8 @@ func (q *Queue) gather(ctx context.Context) (*view, error) {
 	for _, a := range q.State.HoldingRoom(api.AllNamespacesNamespace) {
 		v.used[a.Job()] = v.used[a.Job()].Plus(a.Reserved())
 	}
+	// A released run counts before Nomad has placed it. Otherwise its customer would seem to use nothing, and get the next
+	// turn too.
 	for id, demand := range wanted {
 		if !demand.Within(v.used[id]) {
 			v.used[id] = demand

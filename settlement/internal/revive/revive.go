@@ -105,6 +105,8 @@ func (r *Reviver) noteShortage(ctx context.Context, id nomad.JobID, spec *nomads
 		r.short[id] = &shortage{look: r.looks, wait: lookEvery}
 		return
 	}
+	// One look can fall between a task's end and Nomad's own evaluation. Acting on it would interfere with a replacement
+	// that is already under way.
 	lasts := s.look == r.looks-1
 	s.look = r.looks
 	if !lasts || time.Now().Before(s.next) || ctx.Err() != nil {

@@ -127,6 +127,8 @@ func (w *Waiter) Evict(ctx context.Context, name string) (nodes int, _ error) {
 	if err := w.spare(ctx, h); err != nil {
 		return 0, err
 	}
+	// The deadlines are set before the purge. Afterwards describe no longer finds the host's runs, so a new leader couldn't
+	// make up for it, and the customer would pay for work that is lost.
 	leases, err := w.leasesOfRuns(h)
 	if err := errors.Join(err, w.endPay(ctx, leases), w.refuseOutage(ctx, h, leases)); err != nil {
 		w.Log.WarnContext(ctx, "a lost run may be paid for some minutes of its host's outage", "host", name, "error", err)
@@ -306,6 +308,8 @@ func (w *Waiter) fitsElsewhere(ctx context.Context, run *nomadstate.Allocation) 
 // vacate sets a node aside, and has Nomad replace its services and the runs that haven't started. The drain alone would
 // replace services one at a time, and only while their groups are healthy.
 func (w *Waiter) vacate(ctx context.Context, h *host, state *wait) error {
+	// The drain comes before the stops. Nomad still takes the node for ready, and could otherwise place the replacements on
+	// it.
 	if h.Open {
 		drain := &api.DrainOptions{
 			DrainSpec: &api.DrainSpec{IgnoreSystemJobs: true},

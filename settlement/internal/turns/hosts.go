@@ -88,7 +88,8 @@ func (h *hosts) offer(job *Job) bool {
 	return false
 }
 
-// barred returns the hosts on which a job fits only in the kept room.
+// barred returns the hosts on which a job fits only in the kept room. Nomad knows nothing of kept room, and could place the
+// job there unless its shortlist leaves these hosts out.
 func (h *hosts) barred(job *Job) (names []string) {
 	for _, k := range h.keepers {
 		if h.fits(job, h.free[k.host]) && !h.fits(job, h.open[k.host]) {
@@ -125,8 +126,9 @@ func (h *hosts) noteUse(job *Job) {
 	}
 }
 
-// keepRoom keeps a host for a job that has found no room. Kept room is idle, so queued runs keep only one of the hosts
-// that suit them, and each customer's jobs in Nomad one more.
+// keepRoom keeps a host for a job that has found no room. Otherwise small runs would take each card as it becomes free, and
+// a run that needs a whole host would never start. Kept room is idle, so queued runs keep only one of the hosts that suit
+// them, and each customer's jobs in Nomad one more.
 func (h *hosts) keepRoom(job *Job) {
 	isRival := func(k keeper) bool { return k.Stage == Queued && slices.Contains(job.Suits, k.host) }
 	if job.Stage == Queued && slices.ContainsFunc(h.keepers, isRival) || job.Stage != Queued && h.keeps[job.Namespace] {
@@ -161,6 +163,7 @@ func (h *hosts) choose(job *Job) (host int, _ Kept) {
 			continue
 		}
 		outlook := h.in.Outlook(node)
+		// Services don't end. If they leave too little of a host, keeping it would only keep it idle.
 		if !h.fits(job, outlook.Lasting) {
 			continue
 		}

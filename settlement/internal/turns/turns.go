@@ -151,6 +151,8 @@ func sorted(turns []*Turn, share func(*Turn) float64) []*Turn {
 	})
 }
 
+// byAge breaks ties by name. Otherwise two runs of one age could swap places from one order to the next, and take each
+// other's kept host.
 func byAge(a, b *Job) int {
 	return cmp.Or(a.Submitted.Compare(b.Submitted), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.ID, b.ID))
 }

@@ -149,6 +149,8 @@ type upload struct {
 	IsCommitted bool      `json:"committed,omitempty"`
 }
 
+// nextNumber never returns a number twice. Objects are named by these numbers, so an old signature could otherwise store an
+// object in a new volume or upload.
 func (c *catalog) nextNumber() uint64 {
 	c.LastNumber++
 	return c.LastNumber

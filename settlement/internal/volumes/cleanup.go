@@ -110,6 +110,8 @@ func (s *Store) sweep(ctx context.Context, owner string, seen *catalog) error {
 		o, nameErr := volume.ParseObject(name)
 		_, exists := seen.index(id)
 		switch {
+		// An upload with a higher number began after seen was read. Its volume may be new too, and would be deleted as an
+		// orphan.
 		case idErr != nil, nameErr != nil, o.Upload > seen.LastNumber:
 		case exists:
 			stored[id] += counted(o)
@@ -154,7 +156,9 @@ func (s *Store) tidyAll(ctx context.Context, owner string, ids []uint64) error {
 func (s *Store) tidy(ctx context.Context, owner string, id uint64) error {
 	began := time.Now()
 	var before *catalog
-	err := s.update(ctx, owner, func(c *catalog) error { // load could show a write that will be overridden
+	// This is an update, although it changes nothing. load could show a late write that the next epoch overrides. If that
+	// write had dropped a snapshot, the snapshot would come back without its objects.
+	err := s.update(ctx, owner, func(c *catalog) error {
 		before = c
 		return nil
 	})
@@ -180,6 +184,8 @@ func (s *Store) tidy(ctx context.Context, owner string, id uint64) error {
 			return nil
 		}
 		r := c.edit(i)
+		// What was signed during the listing counts on top. Otherwise each clean-up would give a running upload its quota
+		// back.
 		r.StoredBytes = keptBytes + garbageBytes + r.SignedBytes - seen.SignedBytes
 		r.GarbageBytes, r.DroppedCounted, r.Tidied = garbageBytes, seen.Dropped, began
 		if began.After(r.UntidyUntil) {
@@ -188,6 +194,8 @@ func (s *Store) tidy(ctx context.Context, owner string, id uint64) error {
 		if hasGarbage && r.UntidyUntil.IsZero() {
 			r.UntidyUntil = began
 		}
+		// A removed volume keeps its record for as long as objects can still arrive. Without it, they would count against no
+		// quota.
 		if r.Name == "" && r.UntidyUntil.IsZero() {
 			c.Volumes = slices.Delete(c.Volumes, i, i+1)
 		}
@@ -216,6 +224,8 @@ func (s *Store) deleteUnused(ctx context.Context, prefix string, r *record, last
 		case err != nil, i >= 0 && !r.Uploads[i].IsClosed, o.Upload > lastNumber:
 		case needed[o]:
 			keptBytes += counted(o)
+		// The object's signature may still be valid. If it were deleted and no longer counted, its sender could store it
+		// again, beyond the quota (rule V3).
 		case !countsWithUpload && !r.UntidyUntil.IsZero() && time.Since(arrived) <= bucket.SignatureLife:
 			garbageBytes += counted(o)
 		default:

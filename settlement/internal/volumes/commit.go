@@ -49,6 +49,8 @@ func (st *step) commit(ctx context.Context, steps []*step) (snapshots []*joulev1
 	if err != nil {
 		return nil, err
 	}
+	// The checks read from the bucket, so they run outside the transaction, where they would hold up all of the customer's
+	// calls. The catalog can change meanwhile, so apply checks the upload and its base again.
 	var commitments []commitment
 	for _, one := range steps {
 		checked, err := one.check(ctx, c, st.Salvaged && st.task != nil)
@@ -82,6 +84,8 @@ func (st *step) check(ctx context.Context, c *catalog, isSalvaged bool) (commitm
 	if err != nil {
 		return commitment{}, err
 	}
+	// A repeat is recognised before any other check. The first try has closed the upload, so a caller whose answer was lost
+	// would otherwise be told that its snapshot has failed.
 	if done := st.committed(r); done != nil {
 		return commitment{step: st, snapshot: done}, nil
 	}
@@ -136,6 +140,8 @@ func (st *step) neededOf(arrived map[volume.Object]bool, summary volume.Summary)
 }
 
 // inspect reads the manifest's summary, and checks that each of its packs has arrived or is one of the base's.
+// A host or a customer has written the manifest. A pack of any other snapshot could be deleted by a clean-up that hasn't
+// seen this commit.
 func (st *step) inspect(ctx context.Context, r *record) (summary volume.Summary, arrived map[volume.Object]bool, err error) {
 	if _, err := st.ownUpload(r, st.Upload); err != nil {
 		return summary, nil, err

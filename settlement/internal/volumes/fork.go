@@ -17,7 +17,9 @@ func (c *catalog) fork() *catalog {
 	return &fork
 }
 
-// edit returns a volume's record as a copy that may be changed.
+// edit returns a volume's record as a copy that may be changed. Every change must go through edit. A change to a shared
+// record would show in the catalog that is already confirmed, and changesSince, which compares pointers, would never write
+// it to the bucket.
 func (c *catalog) edit(i int) *record {
 	if shared := c.Volumes[i]; shared.frozen != nil {
 		c.Volumes[i] = &record{original: shared}

@@ -105,6 +105,7 @@ func (j *marking) save(ctx context.Context, c *catalog) error {
 
 // removeWithMark records the removal that change makes and sets, and deletes the objects that no snapshot needs then.
 // It acts as another server would, because the customer's queue may be waiting for a write that hangs.
+// The mark comes first, or a crash would leave a snapshot that is listed but has no objects.
 func (s *Store) removeWithMark(ctx context.Context, owner string, m *removal, change func(*catalog) error) error {
 	t := &transaction{ctx: ctx, do: change, isChange: true}
 	c, err := commitBatch(ctx, &marking{journal{store: s, owner: owner}, m}, []*transaction{t})

@@ -39,6 +39,8 @@ type position struct {
 	kind   string
 }
 
+// String returns the object's name. Its numbers have a fixed width, because the bucket lists names in the order of their
+// bytes. Otherwise epoch 10 would sort before epoch 9, and confirm would overlook a successor.
 func (p position) String() string {
 	return fmt.Sprintf("%010d-%s-%012d-%s", p.epoch, p.writer, p.number, p.kind)
 }
@@ -91,7 +93,8 @@ func (j *journal) load(ctx context.Context, toChange bool) (c *catalog, err erro
 	return c, err
 }
 
-// claim begins an epoch, and lists the journal again.
+// claim begins an epoch, and lists the journal again. The catalog must be read from that second listing. The predecessor can
+// have a write confirmed until the claim arrives, and the first listing would lack it.
 func (j *journal) claim(ctx context.Context, known []position) ([]position, error) {
 	claim := position{epoch: 1, writer: strings.ToLower(rand.Text()[:12]), kind: claimKind}
 	if len(known) > 0 {
@@ -149,6 +152,7 @@ func (j *journal) read(ctx context.Context, all []position, toChange bool) (*cat
 			isBroken = true
 		}
 	}
+	// A journal with a gap is refused. The catalog could lack snapshots, and the clean-up would then delete their objects.
 	if isBroken {
 		return nil, j.damaged()
 	}
@@ -234,6 +238,8 @@ func (j *journal) save(ctx context.Context, c *catalog) error {
 			return err
 		}
 	}
+	// A batch without a change is confirmed too. Another server may have claimed the journal since, and a read from memory
+	// would then miss changes that were acknowledged.
 	if _, err := j.confirm(ctx, strings.TrimSuffix(j.last.String(), j.last.kind)); err != nil {
 		return err
 	}
@@ -242,6 +248,8 @@ func (j *journal) save(ctx context.Context, c *catalog) error {
 }
 
 func (j *journal) append(ctx context.Context, c, before *catalog) error {
+	// An epoch begins with the whole catalog, because the predecessor's last write may still arrive. Changes alone would be
+	// replayed on top of a write that this server has never seen.
 	if j.last.kind == claimKind || j.changes >= changesMax || j.changesBytes > max(changesBytesMin, c.frozenBytes()) {
 		body, _ := json.Marshal(c) // plain fields can't fail
 		j.changes, j.changesBytes = 0, 0
@@ -254,6 +262,8 @@ func (j *journal) append(ctx context.Context, c, before *catalog) error {
 }
 
 // trimJournal deletes the objects before the last whole catalog that its writer has confirmed, as a further object shows.
+// An unconfirmed catalog may be a late write that a successor's mark overrides, and readers then still need the objects
+// before it.
 func (s *Store) trimJournal(ctx context.Context, owner string) error {
 	all, err := s.positions(ctx, owner, "")
 	if err != nil {

@@ -25,6 +25,8 @@ type tally struct {
 func (c *catalog) size() uint64 { return c.storedBytes() + uint64(c.frozenBytes()) }
 
 // setWithin notes an owner's bytes, unless the sum would exceed a limit. It returns the others' bytes.
+// The check and the change are one step, because different customers' catalogs change at the same time. Otherwise two
+// uploads could each take the last free space.
 func (t *tally) setWithin(owner string, bytes, limit uint64) (others uint64, fits bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -105,6 +105,8 @@ func (q *queue) isStuck() bool {
 func (s *Store) serve(q *queue) {
 	for {
 		q.mu.Lock()
+		// isServed is cleared under the same hold of the lock that finds the queue empty. Otherwise a transaction could
+		// arrive in between, and wait for a goroutine that has ended.
 		batch := slices.DeleteFunc(q.waiting, func(t *transaction) bool { return t.ctx.Err() != nil })
 		q.waiting, q.isServed = nil, len(batch) > 0
 		q.mu.Unlock()
@@ -139,7 +141,8 @@ func hasChange(batch []*transaction) bool {
 	return slices.ContainsFunc(batch, func(t *transaction) bool { return t.isChange })
 }
 
-// runBatch goes on for as long as one of its callers waits.
+// runBatch goes on for as long as one of its callers waits. With one caller's context, a client that gives up would fail the
+// write of all the others.
 func (s *Store) runBatch(j *journal, batch []*transaction) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -168,6 +171,7 @@ func (s *Store) runBatch(j *journal, batch []*transaction) error {
 }
 
 // commitBatch starts again if another server was quicker, unless that server's catalog includes the batch's write.
+// Applying the batch again would then repeat its changes: one call would open two uploads, or count its bytes twice.
 func commitBatch(ctx context.Context, from storage, batch []*transaction) (*catalog, error) {
 	var write string
 	for try := 1; try <= conflictTries; try++ {
@@ -210,6 +214,8 @@ func (t *transaction) apply(before *catalog) (after *catalog, err error) {
 	if err := t.ctx.Err(); err != nil {
 		return before, bucketFault(err)
 	}
+	// do works on a copy. A transaction that fails half-way would otherwise leave its edits in the catalog that the batch
+	// stores.
 	c := before.fork()
 	if err := t.do(c); err != nil || !t.isChange {
 		return before, err

@@ -79,11 +79,13 @@ func (s *Store) releaseWriter(ctx context.Context, r *record) {
 }
 
 // hasChangedAfter reports whether a task has released the volume, and its working copy is older than the newest snapshot (rule R1).
+// If that task wrote again, its next snapshot would undo the newer one.
 func (r *record) hasChangedAfter(task *Task) bool {
 	return slices.ContainsFunc(r.FormerWriters, func(former formerWriter) bool { return former.is(task) && former.Head != r.head().GetId() })
 }
 
-// setWriter also closes the uploads of tasks.
+// setWriter also closes the uploads of tasks, which fences the previous writer. Its host may be cut off and still running,
+// and could otherwise commit old files over its successor's snapshot.
 func (r *record) setWriter(task *Task) {
 	r.Writer = task
 	r.closeUploads(func(u *upload) bool { return u.Alloc != "" })
@@ -299,6 +301,7 @@ func (st *step) takeOver(ctx context.Context, c *catalog, r *record) (wait bool,
 			return false, err
 		case standing == Running:
 			return false, refuse(conflict, "volume %q is being written by %s", r.Name, r.Writer.Job)
+		// Taking over now would close the writer's upload, and lose its last snapshot.
 		case standing == Leaving && time.Since(st.task.Opened) < handoverWait:
 			return true, nil
 		}
@@ -311,6 +314,8 @@ func (st *step) takeOver(ctx context.Context, c *catalog, r *record) (wait bool,
 }
 
 // newestOfCustomer returns the newest snapshot whose hashes aren't a host's word, or nil.
+// A put leaves out the pieces whose hashes its base has. With a host's snapshot as the base, that host could choose the
+// bytes behind the customer's files.
 func (r *record) newestOfCustomer() *joulev1.VolumeSnapshot {
 	for _, s := range slices.Backward(r.Snapshots) {
 		if s.Supplier == "" {
@@ -344,6 +349,8 @@ func (st *step) sign(ctx context.Context) error {
 			return refuse(unavailable, "the server can't tell how full the region's bucket for volumes is: try again; the server's log says why")
 		}
 	}
+	// The signatures leave this server only after the catalog has counted their bytes. A signature can't be taken back, so
+	// one that wasn't counted would let its holder exceed the quota.
 	var downloaded downloads
 	var from *record
 	signAll := func(c *catalog, r *record) error {
