@@ -30,6 +30,8 @@ const (
 // finish takes in the task's end: the final record goes to the spool, then the
 // task counts as exited. The shim is gone, unless the task is stuck.
 func (t *task) finish(p container.Proc) {
+	// The cards are read before the final record, which can't be corrected. Otherwise the customer would pay for a dead
+	// card's time, and the crash would count as the program's own (rule H8).
 	t.awaitVerdictOnCrash(p)
 	end, told, err := t.meterEnd(p)
 	if err != nil {

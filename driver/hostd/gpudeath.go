@@ -42,7 +42,8 @@ func (t *task) watchCards(ctx context.Context, track *gpuTrack) {
 	if t.onlyDelivers() && !machine.Sleep(ctx, t.d.around.deliveryWait) {
 		return
 	}
-	// The slot moves first, because the kill may hang. But a fenced task keeps its slot until it counts as ended.
+	// The slot moves first, because the kill may hang in the card's driver, and users would wait for it. But a fenced task
+	// keeps its slot until it counts as ended, or it could run beside its successor (rule T1).
 	if t.member.Load() != nil && !t.strict {
 		t.report(func(m *standby.Member) { m.Ready, m.Ended = false, true })
 	}

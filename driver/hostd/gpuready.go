@@ -56,6 +56,7 @@ func (g *gpus) addTrial(out *hostapi.GPUDevice, d *gpu.Device) (problem string) 
 }
 
 // awaitReady returns once a task's cards are free of challenges, and have a current verdict and trial. It fails if one is bad.
+// A challenge fills a card's memory, so a task that started beside it would run out of memory.
 func (g *gpus) awaitReady(ctx context.Context, uuids []string) error {
 	for slices.ContainsFunc(uuids, g.isExamined) {
 		if !machine.Sleep(ctx, tryIdleEvery) {

@@ -21,6 +21,8 @@ const (
 func (d *daemon) handOver(ctx context.Context) (*hostapi.PauseState, error) {
 	d.log.Info("the machine shuts down or sleeps: its tasks move to other hosts")
 	end := d.around.now().Add(handOverPause).Round(0) // the monotonic clock stands still during sleep
+	// The pause begins before the tasks are counted. Otherwise a task could start after the count, and be cut off by the
+	// shutdown.
 	d.owner.handOverEnd.Store(&end)
 	if len(d.list()) == 0 {
 		return new(d.pauseState()), nil

@@ -41,6 +41,8 @@ func (t *task) inheritData(ctx context.Context) error {
 		return nil
 	}
 	if len(former) > 0 {
+		// The former tasks must have exited first. They keep their open files after the move, so two tasks would write the
+		// same data.
 		if err := t.d.awaitExits(ctx, string(former)); err != nil {
 			return err
 		}
@@ -52,6 +54,7 @@ func (t *task) inheritData(ctx context.Context) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
+	// The note changes last. After a crash in the other order, the next try would no longer know where the old data is.
 	return atomicfile.Write(note, []byte(req.AllocDir), 0o600)
 }
 

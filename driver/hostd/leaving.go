@@ -25,6 +25,8 @@ func (t *task) prepareStop(timeout time.Duration) time.Duration {
 	if m == nil || t.hasExited() || stage(t.stage.Load()) != running {
 		return timeout
 	}
+	// The flag is set under drainMu. Otherwise reconcileDrain could end the drain that begins below, and users would be sent
+	// to a task that is about to stop.
 	m.drainMu.Lock()
 	m.stopping.Store(true)
 	m.drainMu.Unlock()
@@ -32,6 +34,8 @@ func (t *task) prepareStop(timeout time.Duration) time.Duration {
 		t.log.Error("the task's stop can't be stored", "error", err)
 	}
 	holds := m.active.Load() != 0
+	// A fenced holder doesn't report that it leaves. Its slot would move, and it would be frozen before it could finish its
+	// requests or handle its stop signal.
 	if m.term == nil || !holds {
 		t.report(func(s *standby.Member) { s.Leaving = true })
 	}

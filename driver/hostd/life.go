@@ -111,9 +111,9 @@ func (d *daemon) resume(rec *record) error {
 	return lifecycle[s].resume(d, t, left)
 }
 
-// detectStage works out the stage in which an earlier hostd left the task. It returns an
-// error rather than guess, since a running task must never be mistaken for one that never
-// ran.
+// detectStage works out the stage in which an earlier hostd left the task. It returns an error rather than guess. A running
+// task that was mistaken for one that never ran would lose its lease and its directory, and Nomad would start its command
+// again.
 func (t *task) detectStage() (stage, recoveredShim, error) {
 	p, err := t.attach()
 	if err != nil && t.rec.BootID != t.d.boot {
@@ -147,6 +147,8 @@ func (t *task) detectStage() (stage, recoveredShim, error) {
 // the task doesn't exist.
 func (d *daemon) rollBackStart(t *task, left recoveredShim) error {
 	t.log.Warn("start of a task was cut off before its lease was stored")
+	// The note for the servers is written before the directory is removed. After a crash in the other order, nothing would
+	// say that a lease may be open, and the customer's money would stay held.
 	t.orphaned(0)
 	if left.p != nil {
 		if err := t.abort(left.p); err != nil {
@@ -214,6 +216,8 @@ func (t *task) adopt(then func(ctx context.Context), left recoveredShim) error {
 	if err := t.loadTurn(left.p, left.started); err != nil {
 		return err
 	}
+	// enroll claims the epoch that the meter has, so an interrupted freeze or thaw must be recovered first. Otherwise the
+	// task could claim an epoch that it was giving up.
 	if err := t.enroll(left.p); err != nil {
 		return err
 	}

@@ -67,6 +67,8 @@ func (d *daemon) reclaim(ctx context.Context, req *hostapi.StartRequest) (*task,
 		case <-ctx.Done():
 			return nil, apiError(hostapi.ErrUnavailable, "the caller gave up waiting for task %q to start", t.id)
 		}
+		// During the wait, the start may have failed, or Nomad may have got its handle. Taking it over then would answer a
+		// new start with an old result.
 		if t.collected.Load() || t.neverRan() {
 			continue
 		}

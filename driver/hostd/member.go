@@ -68,8 +68,8 @@ func (m *member) wake() {
 	}
 }
 
-// enroll registers the task as a pool member, so that heartbeats include it. Its lease must
-// be on disk.
+// enroll registers the task as a pool member, so that heartbeats include it. Its lease must be on disk, because the servers
+// may give it a slot at once. The next hostd would otherwise roll back the start of a task that holds a slot.
 func (t *task) enroll(p container.Proc) error {
 	rec := t.record()
 	if !rec.Member {
@@ -91,6 +91,8 @@ func (t *task) enroll(p container.Proc) error {
 	}
 	state.Leaving = rec.Stopping && (!t.strict || m.active.Load() == 0) || t.deposed(rec.GivenUp)
 	t.meterMu.Unlock()
+	// An epoch that was given up is never claimed again. The servers have activated its successor without waiting for a slot
+	// lease to expire, so two tasks would run in one slot.
 	if state.Epoch <= state.GivenUp {
 		state.Epoch = 0
 	}
@@ -101,6 +103,8 @@ func (t *task) enroll(p container.Proc) error {
 			return err
 		}
 		m.term = term
+		// The slot lease of the previous hostd still holds. Without it, every restart of hostd would freeze the fenced tasks
+		// until a majority has answered.
 		until = term.Until()
 		if state.Epoch == 0 && until != 0 {
 			if err := term.Set(0); err != nil {
@@ -129,7 +133,7 @@ func (t *task) report(change func(*standby.Member)) {
 
 // extend lets the shim know how long the task may run.
 func (m *member) extend(until int64) {
-	// If this fails, the task is frozen early.
+	// A failure is safe: the shim keeps the earlier end, and freezes the task too soon, never too late.
 	_ = m.term.Set(until)
 }
 
@@ -167,6 +171,8 @@ func (t *task) awaitSlot(ctx context.Context) error {
 			}
 			continue
 		}
+		// The shim learns the slot lease's end before the command starts. Otherwise a hostd that hangs right after the start
+		// would leave the task running without a fence (rule T1).
 		if st.Epoch == 0 || st.MayRun > machine.Boot() {
 			return m.term.Set(st.MayRun)
 		}
@@ -234,6 +240,8 @@ func (t *task) reconcileSlot(p container.Proc, m *member) time.Duration {
 	}
 	left := time.Duration(st.MayRun - now)
 	err := t.showMemo(st.Memo) // before the task learns of a slot
+	// A freeze by the shim is counted before anything is decided. takeSlot would otherwise take the task for running, and
+	// never thaw it.
 	if err == nil && m.term != nil {
 		err = t.countShims(p, m)
 	}

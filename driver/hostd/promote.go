@@ -47,6 +47,8 @@ func (t *task) setPromoted(m *member, promoted bool) error {
 	if m.promoted.Load() == promoted {
 		return nil
 	}
+	// The result is stored before relays let users in. Otherwise the next hostd would shut those users out again, and repeat
+	// the command.
 	if err := t.saveBy(func(r *record) { r.Promoted = promoted }, statefile.Put); err != nil {
 		return err
 	}

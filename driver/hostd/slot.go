@@ -21,11 +21,14 @@ func (t *task) takeSlot(p container.Proc, m *member, st *standby.State) error {
 		return nil
 	}
 	if m.term != nil {
+		// The shim gets the new slot lease before the thaw. It would freeze the task again at once for an expired one, and
+		// never without one.
 		if err := errors.Join(m.term.Set(st.MayRun), m.term.Thawed()); err != nil {
 			return err
 		}
 	}
-	if err := container.WriteSlotFile(t.dir, st.Epoch); err != nil { // before the task runs under the epoch
+	// The task reads its epoch from this file. If it were thawed first, it would act under the old epoch, or as a standby.
+	if err := container.WriteSlotFile(t.dir, st.Epoch); err != nil {
 		return err
 	}
 	renewed := t.lastEpoch() == st.Epoch // its term had lapsed
@@ -97,8 +100,8 @@ func (t *task) meterAsActive(p container.Proc, epoch uint32) error {
 	return t.turned(t.meter.Thaw(r, epoch))
 }
 
-// endEpoch spools the usage of the current epoch, since the next epoch's records don't
-// include it. The caller holds meterMu.
+// endEpoch spools the usage of the current epoch. The next epoch's active totals begin at zero, so whatever isn't recorded
+// now is never paid. The caller holds meterMu.
 func (t *task) endEpoch() error {
 	if t.meter.State != meter.Active && !t.behind {
 		return nil
@@ -111,9 +114,8 @@ func (t *task) endEpoch() error {
 	return err
 }
 
-// leaveSlot gives up the task's epoch for good and freezes the task. The task keeps running
-// if it is about to be stopped, has requests to finish, or isn't ready: frozen, it could
-// never become ready.
+// leaveSlot gives up the task's epoch permanently and freezes the task. The task keeps running if it is about to be stopped,
+// has requests to finish, or isn't ready: frozen, it could never become ready.
 func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 	// A fenced task that is no longer ready could touch its successor's data, so it is
 	// restarted.
@@ -147,6 +149,8 @@ func (t *task) leaveSlot(p container.Proc, m *member, st *standby.State) error {
 			return err
 		}
 	}
+	// The servers hear of it last, because they activate a successor at once. A fenced task that wasn't frozen yet would run
+	// beside that successor (rule T1).
 	t.reportGivenUp(st.Quit)
 	t.notify(hostapi.EventSlotReleased.Text(": it stands by"))
 	if ends {
@@ -189,7 +193,8 @@ func (t *task) renounce(epoch uint32) error {
 	return nil
 }
 
-// reportGivenUp tells the servers that an epoch is given up. That must be on disk already.
+// reportGivenUp tells the servers that an epoch is given up. That must be on disk already, or the next hostd would find the
+// task active under that epoch, while its successor has the slot.
 func (t *task) reportGivenUp(epoch uint32) {
 	if t.deposed(epoch) { // so that it isn't given another
 		t.d.terms.update(t.lease(), func(s *standby.Member) { s.Leaving = true })

@@ -63,6 +63,8 @@ func (d *daemon) findOrAdmit(ctx context.Context, req *hostapi.StartRequest) (*t
 	if t, err := d.task(req.ID); err == nil {
 		return t, nil
 	}
+	// A lost start is looked for before a new one is admitted. The request has a new id, so it would otherwise run the same
+	// command a second time (rule N1).
 	if t, err := d.reclaim(ctx, req); t != nil || err != nil {
 		return t, err
 	}

@@ -159,6 +159,8 @@ func (d *daemon) stopTask(ctx context.Context, id string, req *hostapi.StopReque
 	if err != nil {
 		return nil, err
 	}
+	// Nomad stops only a task whose handle it has. Without the mark, a restart would get this task's result instead of a new
+	// start.
 	t.markCollected()
 	t.nomadStops.Store(true)
 	sig, err := container.ParseSignal(req.Signal)

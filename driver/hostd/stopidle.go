@@ -48,6 +48,8 @@ func (t *task) stopWhenIdle(p container.Proc) {
 	}
 	// Unlike stopFor, this leaves room for a stop with less grace, such as for lack of money.
 	reason := startcode.Wrap(fmt.Errorf("stopped: it was idle for %v", t.stopIdle), startcode.Idle).Error()
+	// The reason is stored before the signal. Otherwise a hostd that restarts during the stop would report the exit as the
+	// command's own.
 	if err := t.save(func(r *record) { r.IdleStop = reason }); err != nil {
 		t.log.Error("the idle run isn't stopped, because the reason can't be stored", "error", err)
 		return
@@ -80,6 +82,8 @@ func (t *task) sampleUse(p container.Proc) idlestop.Sample {
 	cpu := p.Stats().CPUUsec
 	sessions, sessionsErr := idlestop.ReadSessions(st.SessionsFile)
 	bytes, networkErr := networkBytes(st.Pid)
+	// Without all readings, the sample is unknown and never idle. A broken counter would otherwise stop a run that is
+	// working.
 	if cpu == nil || sessionsErr != nil || networkErr != nil {
 		return s
 	}

@@ -144,6 +144,8 @@ func (m *Meter) Freeze(r Reading) error {
 		return fmt.Errorf("freeze in state %s: %w", m.State, ErrState)
 	}
 	m.count(r)
+	// Unconfirmed time ends with its segment. gpuMs would otherwise subtract it from the next state's total, and the ledger
+	// refuses a total that goes down.
 	m.State, m.SegmentNs, m.UnconfirmedNs = Standby, m.LastNs, 0
 	return nil
 }

@@ -28,6 +28,7 @@ func (b *startBrake) failed(ctx context.Context) {
 	isRepeat := time.Since(b.last) < brakeWithin
 	b.last = time.Now()
 	b.mu.Unlock()
+	// The pause is outside the lock. Otherwise failures that come together would wait for each other's pauses.
 	if isRepeat {
 		machine.Sleep(ctx, brakePause)
 	}

@@ -39,7 +39,9 @@ func (s *shim) fence(t *Term) {
 		fds[1].Fd = int32(events.Fd())
 	}
 	for {
-		discardEvents(timer, events) // so that poll reports only later events
+		// Events are discarded before the state is read. In the other order, a thaw between the two steps would be lost, and
+		// the shim would sleep while the task runs without a timer.
+		discardEvents(timer, events)
 		wait := s.enforceTerm(t, timer)
 		if timer < 0 || events == nil {
 			wait = termEveryMs
@@ -75,6 +77,8 @@ func (s *shim) enforceTerm(t *Term, timer int) int {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), holdWait)
 	defer cancel()
+	// Unlike Freeze, Hold doesn't thaw when its time is up. One process that can't stop yet would otherwise let all the
+	// others run past the slot lease.
 	err := s.procs.Hold(ctx)
 	switch {
 	case err != nil && ctx.Err() != nil:

@@ -164,7 +164,8 @@ func (e *Early) Launch(ctx context.Context, shimPath, dir string, spec *Spec) (*
 	return p, nil
 }
 
-// newLaunch writes the spec to dir. It fails if a shim was launched there before.
+// newLaunch writes the spec to dir. It fails if a shim was launched there before. A second shim would run the command again
+// under the same lease.
 func newLaunch(ctx context.Context, dir string, spec *Spec) (*Proc, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

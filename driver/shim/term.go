@@ -10,6 +10,8 @@ import (
 // Term holds the time until which a fenced task may run. hostd sets it, and the shim
 // freezes the task at that time even if hostd hangs or is gone. It is safe for concurrent
 // use.
+// Its end is on CLOCK_BOOTTIME, which goes on while the machine is suspended. On CLOCK_MONOTONIC, a task would wake up with
+// time left on a slot lease that has long expired for the servers.
 type Term struct{ n *shared.Numbers }
 
 // Indexes of a Term's shared numbers.

@@ -46,6 +46,8 @@ func (t processTree) scan() (treeScan, error) {
 		return found, err
 	}
 	boot, _, err := machine.BootID()
+	// Pids are reused, so the shim is known by its boot and its start time. Otherwise the signals could reach an unrelated
+	// process and its children.
 	if err != nil || boot != shim.BootID {
 		return found, err
 	}
@@ -192,6 +194,8 @@ func (t processTree) Freeze(ctx context.Context) error {
 
 // Hold implements processGroup.
 func (t processTree) Hold(ctx context.Context) error {
+	// The file is written before the first signal, and Thaw removes it after the last. Otherwise a crash could leave stopped
+	// processes in a task that counts as running, and nobody would thaw them.
 	if err := os.WriteFile(filepath.Join(t.dir, frozenFile), nil, 0o600); err != nil {
 		return fmt.Errorf("freeze the task: %w", err)
 	}

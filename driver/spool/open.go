@@ -32,7 +32,9 @@ func open(path string, log *slog.Logger) (f *file, st *state, setAside string, e
 		f, st, err = install(path, newState(), nothing)
 		return f, st, "", err
 	}
-	// hostd sends the records that it finds, and signs the next ones as their successors.
+	// hostd sends the records that it finds, and signs the next ones as their successors. If a power cut later took those
+	// records away, hostd could sign others with the same numbers, and its supplier be fined for contradicting itself (rule
+	// P1).
 	if err := pagecache.Purge(filepath.Dir(path), filepath.Base(path)); err != nil {
 		return nil, nil, "", errors.Join(fmt.Errorf("open spool %q: %w", path, err), f.f.Close())
 	}

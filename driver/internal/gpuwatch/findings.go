@@ -93,6 +93,8 @@ func (f *Findings) Observe(r *gpu.Reading) {
 	defer f.mu.Unlock()
 	before, trend := f.stored.Cards[r.UUID], f.trendOf(r.UUID)
 	switch {
+	// A failed reading says nothing about the card: otherwise a broken probe would end every task. A crashed card stays dead
+	// until a reboot, because the driver reports the crash only once, and later readings look good.
 	case r.Error != "", before.Code == startcode.GPUCrashed:
 	case r.Broken != "":
 		f.set(r.UUID, Finding{Dead, r.Broken, startcode.GPUCrashed})

@@ -46,6 +46,7 @@ func repairNetwork(b *bbolt.Bucket, a *allocation, path, cniPath string) error {
 
 func releaseNetwork(allocID, path, cniPath string) error {
 	status, readErr := readNetwork(path)
+	// The open file keeps the namespace alive once its path is gone. The CNI plugins still need to enter it.
 	namespace, err := os.Open(path)
 	if err != nil {
 		return err

@@ -104,7 +104,8 @@ func get(b *bbolt.Bucket, key []byte, into any) error {
 	return codec.NewDecoderBytes(b.Get(key), handle).Decode(into)
 }
 
-// edit changes some fields of a key's value, and keeps those that it doesn't know.
+// edit changes some fields of a key's value, and keeps those that it doesn't know. Nomad's records have more fields than the
+// types here, and each version adds some. Writing one of those types back would erase the others.
 func edit(b *bbolt.Bucket, key []byte, change func(fields map[string]any)) error {
 	fields := map[string]any{}
 	if err := get(b, key, &fields); err != nil {

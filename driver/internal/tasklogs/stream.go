@@ -33,6 +33,8 @@ func (s *stream) copy() {
 	buffer := make([]byte, 32<<10)
 	for {
 		_ = s.output.SetReadDeadline(s.to.check()) // pipes support deadlines
+		// The flag is read after the deadline is set, and end sets them in the other order. Otherwise this loop could
+		// overwrite the deadline of end, and the read would block for ever.
 		if s.ending.Load() {
 			break
 		}

@@ -39,6 +39,7 @@ func New(dir string) (*Logs, error) {
 		return nil, err
 	}
 	l := &Logs{patience: stallAfter, counter: counter}
+	// This write allocates the counter's block, while the disk still has room.
 	l.drop(0)
 	return l, nil
 }
@@ -84,7 +85,8 @@ func (l *Logs) Add(root, path string, uid, gid int) (*os.File, error) {
 	return task, nil
 }
 
-// Close delivers what the task has written so far, and ends the streams.
+// Close delivers what the task has written so far, and ends the streams. All streams are told first, so that their waits for
+// an absent collector don't add up.
 func (l *Logs) Close() {
 	for _, s := range l.streams {
 		s.end()

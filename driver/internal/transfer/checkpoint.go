@@ -246,6 +246,8 @@ func (r *Run) receiver(ctx context.Context) batchinit.Receiver {
 
 // finishSave promotes the snapshots whose archives have arrived, and records what the bucket has.
 func (r *Run) finishSave(ctx context.Context, answer batchinit.SaveAnswer, began time.Time) error {
+	// The snapshots are promoted before the doubt is cleared. After a crash in the other order, resolveDoubt wouldn't
+	// promote them, and the volumes would stay behind their checkpoint (rule R1).
 	if err := r.promote(ctx, r.state.Staged.numbers()); err != nil {
 		return err
 	}
@@ -261,6 +263,8 @@ func (r *Run) finishSave(ctx context.Context, answer batchinit.SaveAnswer, began
 func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (err error) {
 	r.dropArchiveUpload(ctx) // of an earlier hostd
 	defer r.dropArchiveUpload(ctx)
+	// The upload's ID is stored before any part is sent, so that the next hostd can abort it. Its parts would otherwise stay
+	// in the customer's bucket.
 	r.state.UploadSlot = o.name
 	r.state.CheckpointUpload, err = r.s3.startUpload(ctx, o)
 	if err != nil {
@@ -285,6 +289,8 @@ func (r *Run) uploadArchive(ctx context.Context, o object, archive io.Reader) (e
 			return err
 		}
 	}
+	// From here on, the bucket may have the new archive even if no answer comes. Without this note, the next save could
+	// overwrite the copy of /out that the new checkpoint names.
 	r.state.InDoubt = true
 	if err := r.save(); err != nil {
 		return err

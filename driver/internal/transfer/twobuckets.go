@@ -98,7 +98,9 @@ func (r *Run) spansBuckets() bool {
 
 // restoreBeforeVolumes restores the checkpoint that decides the volumes' newest snapshots.
 func (r *Run) restoreBeforeVolumes(ctx context.Context) error {
-	for _, v := range r.savedVolumes(true) { // first, so that the previous writer has finished
+	// This task becomes the volumes' writer before it reads the checkpoint. Otherwise the previous writer could finish
+	// another save in between, and the volumes would be ahead of the checkpoint.
+	for _, v := range r.savedVolumes(true) {
 		if err := v.Begin(ctx); err != nil {
 			return fmt.Errorf("%s: %w", v.mount.Path, err)
 		}
