@@ -307,7 +307,7 @@ var table = map[string]rule{
 	"cli/output":             {},
 	"cli/internal/events":    {},
 	"cli/internal/imageinfo": {ours: []string{"cli/internal/localdirs"}, theirs: []string{"github.com/google/go-containerregistry"}},
-	"cli/internal/localdirs": {ours: []string{"internal/bucket"}, theirs: []string{"golang.org/x/sys/windows"}},
+	"cli/internal/localdirs": {ours: []string{"internal/bucket", "driver/dirstream"}, theirs: []string{"golang.org/x/sys/windows"}},
 	"cli/outside":            {theirs: []string{"golang.org/x/sys/unix"}},
 	"cli/contexts":           {ours: []string{"settlement/textfile"}},
 	"cli/sshkey":             {ours: []string{"settlement/order", "settlement/textfile"}, theirs: []string{"golang.org/x/crypto/ssh"}},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/nomad/api"
 
+	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/testkit"
@@ -37,7 +38,9 @@ func TestR6_ASlowFetchShowsItsProgress(t *testing.T) {
 		f := &follower{submission: &submission{spec: &Spec{Out: t.TempDir()}}, stderr: &spool{ctx: t.Context(), chunks: make(chan chunk, 100)}}
 		archive, w := io.Pipe()
 		time.AfterFunc(time.Minute, func() { w.CloseWithError(dirstream.Pack(w, t.TempDir())) })
-		testkit.Must((&attempt{follower: f}).unpackOut(archive))
+		f.local = &localdirs.Record{}
+		_, _, err := (&attempt{follower: f}).unpackOut(archive)
+		testkit.NoError(t, err)
 		if !strings.Contains(f.lastStatus, "fetching --out: 0 MB so far") {
 			t.Errorf("got %q", f.lastStatus)
 		}

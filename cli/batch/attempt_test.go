@@ -104,16 +104,19 @@ func TestB4_ASignalAtARunsSuccessLeavesNoOutForTheNext(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		defer interrupt()
 		spec := &Spec{Out: t.TempDir()}
+		spec.Local = &localdirs.Record{Run: localdirs.NewRun("", spec.Out)}
 		spec.FetchRescued = func(string, string) error {
 			spec.Checkpoint = t.TempDir() // without exec, none could have been sent
-			testkit.WriteFile(t, filepath.Join(spec.Checkpoint, localdirs.SavedOutFile), "")
+			testkit.WriteFile(t, spec.Local.ArrivingOut(spec.Checkpoint), "")
+			testkit.NoError(t, spec.Local.KeepOut(spec.Checkpoint))
 			interrupt()
 			return nil
 		}
 		n := &fakeNomad{allocs: [][]api.AllocationListStub{{deadAlloc(1, "run", &api.TaskEvent{Type: api.TaskTerminated})}}}
 		err := n.runWithoutExec(ctx, spec)
-		if left := testkit.Must(os.ReadDir(spec.Checkpoint)); len(left) > 0 {
-			t.Errorf("got %v, and %v is left", err, left)
+		(&sharedDir{T: t, dir: spec.Checkpoint}).has("")
+		if spec.Local.HasSavedOut(spec.Checkpoint) {
+			t.Errorf("got %v, and its /out is left", err)
 		}
 	})
 }
@@ -202,9 +205,10 @@ func TestR6_ALinkThatCannotReturnIsNotPruned(t *testing.T) {
 func TestR1_NoRunStartsFromACheckpointThatIsBeingReplaced(t *testing.T) {
 	spec, source := &Spec{Checkpoint: t.TempDir()}, t.TempDir()
 	testkit.WriteFile(t, source+"/step", "")
-	testkit.WriteFile(t, filepath.Join(spec.Checkpoint, localdirs.NewSavedOutFile), "")
 	var during error
-	local := &localdirs.Record{OnChange: func() { during = spec.prepareDirs() }}
+	local := &localdirs.Record{Run: localdirs.NewRun("", t.TempDir())}
+	local.OnChange = func() { during = localdirs.CheckComplete(spec.Checkpoint) }
+	testkit.WriteFile(t, local.ArrivingOut(spec.Checkpoint), "")
 	a := &attempt{follower: &follower{submission: &submission{spec: spec}, local: local}}
 	archive := string(testkit.Must(io.ReadAll(packing(source, nil))))
 	if _, err := a.storeCheckpoint(strings.NewReader(archive[:len(archive)-1]), true); err == nil || spec.prepareDirs() != nil {

@@ -5,23 +5,27 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/batchinit"
 	"github.com/joulecloud/joule/driver/dirstream"
+	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/exitcode"
 )
 
 // sendCheckpoint sends the local checkpoint and its /out, as one save has left them.
 func (a *attempt) sendCheckpoint(ctx context.Context) error {
 	d := a.spec.checkpointDir()
-	endTurn := localdirs.Share(a.local.CacheDir, d.local).TakeTurnSoon()
+	endTurn := localdirs.Share(d.local).TakeTurnSoon()
 	defer endTurn()
 	if err := localdirs.CheckComplete(d.local); err != nil {
+		return err
+	}
+	archives, err := a.local.ChooseSavedOut(d.local)
+	if err != nil {
 		return err
 	}
 	names, _ := CheckpointNames(d.local) // sending it reports an error
@@ -38,28 +42,36 @@ func (a *attempt) sendCheckpoint(ctx context.Context) error {
 	if a.spec.Out == "" {
 		return retry(ctx, func() error { return a.noteFingerprint(ctx) })
 	}
-	if err := retry(ctx, func() error { return a.sendSavedOut(ctx, source) }); err != nil {
-		return fmt.Errorf("%s: %w", localdirs.SavedOutFile, err)
+	if err := a.sendSavedOut(ctx, source, archives); err != nil {
+		return fmt.Errorf("its copy of /out (%s): %w", strings.Join(archives, ", "), err)
 	}
 	return nil
 }
 
-// sendSavedOut restores the /out that belongs to a checkpoint, if there are both.
-func (a *attempt) sendSavedOut(ctx context.Context, dir string) error {
-	entries, err := os.ReadDir(dir)
-	hasCheckpoint := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !IsSavedOut(e.Name()) })
-	if err != nil || !hasCheckpoint {
-		return err
-	}
-	archive, err := os.OpenInRoot(dir, localdirs.SavedOutFile) // a host may have made it a link
-	if errors.Is(err, fs.ErrNotExist) {
+// sendSavedOut restores the /out that belongs to a checkpoint.
+func (a *attempt) sendSavedOut(ctx context.Context, checkpoint string, archives []string) error {
+	if len(archives) == 0 {
 		return nil
 	}
+	if len(archives) == 1 {
+		return retry(ctx, func() error {
+			archive, err := os.OpenInRoot(checkpoint, archives[0]) // a host may have made it a link
+			if err != nil {
+				return err
+			}
+			defer func() { _ = archive.Close() }()
+			return a.request(ctx, archive, io.Discard, batchinit.Put, batchinit.OutDir)
+		})
+	}
+	merged, err := os.MkdirTemp("", "joule-out-")
 	if err != nil {
 		return err
 	}
-	defer func() { _ = archive.Close() }()
-	return a.request(ctx, archive, io.Discard, batchinit.Put, batchinit.OutDir)
+	defer func() { _ = os.RemoveAll(merged) }()
+	if err := localdirs.UnpackOut(checkpoint, archives, merged); err != nil {
+		return err
+	}
+	return retry(ctx, func() error { return a.send(ctx, dir{name: bucket.Out, local: merged}) })
 }
 
 // noteFingerprint keeps a run without an /out from writing back a checkpoint that it has only read. Another run may be saving there.
@@ -73,35 +85,40 @@ func (a *attempt) noteFingerprint(ctx context.Context) error {
 }
 
 // dropSavedOut keeps the results of a run that has succeeded out of the next run with its checkpoint (rule B4).
-func (s *Spec) dropSavedOut() error {
-	if !isLocal(s.Checkpoint) || s.Out == "" {
+func (f *follower) dropSavedOut() error {
+	if !isLocal(f.spec.Checkpoint) || f.spec.Out == "" {
 		return nil
 	}
-	err := os.Remove(filepath.Join(s.Checkpoint, localdirs.SavedOutFile))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return &Error{exitcode.Incomplete, s.checkpointDir().wrapError(err)}
+	if err := f.inTurn(f.local.DropOut); err != nil {
+		return &Error{exitcode.Incomplete, f.spec.checkpointDir().wrapError(err)}
 	}
 	return nil
+}
+
+// inTurn changes the local checkpoint while no other command does.
+func (f *follower) inTurn(change func(checkpoint string) error) error {
+	endTurn := localdirs.Share(f.spec.Checkpoint).TakeTurnSoon()
+	defer endTurn()
+	return change(f.spec.Checkpoint)
 }
 
 // saveCheckpoint fetches what has changed of the checkpoint and its /out. It also returns the names that it refused to make.
 func (a *attempt) saveCheckpoint(ctx context.Context, request batchinit.SaveRequest) (answer batchinit.SaveAnswer, refused []string, err error) {
 	dir := a.spec.Checkpoint
-	saved, fresh := filepath.Join(dir, localdirs.SavedOutFile), filepath.Join(dir, localdirs.NewSavedOutFile)
-	if removed, _ := a.local.RemovedOrOverwritten(dir); len(removed) > 0 {
+	removed, _ := a.local.RemovedOrOverwritten(dir)
+	lacksOut := a.saved.Slot != "" && !a.local.HasSavedOut(dir)
+	if len(removed) > 0 || lacksOut { // the task sends only what this client doesn't claim to have
 		a.saved = batchinit.Copy{}
-		_ = os.MkdirAll(dir, 0o777) // if it can't be made, the copy fails
 	}
 	request.Have, request.WithOut = a.saved, a.spec.Out != ""
-	if request.WithOut { // otherwise the file is another run's
-		defer func() { _ = os.Remove(fresh) }()
-	}
+	arriving := a.local.ArrivingOut(dir)
+	defer func() { _ = os.Remove(arriving) }()
 	hasNewOut := false
 	receiver := batchinit.Receiver{
 		Read: a.read,
 		StoreOut: func(_ string, archive io.Reader) error {
 			hasNewOut = true
-			return writeArchive(fresh, archive)
+			return localdirs.WriteArchive(arriving, archive)
 		},
 		StoreCheckpoint: func(archive io.Reader) (err error) {
 			refused, err = a.storeCheckpoint(archive, hasNewOut)
@@ -110,19 +127,19 @@ func (a *attempt) saveCheckpoint(ctx context.Context, request batchinit.SaveRequ
 	}
 	answer, err = receiver.Save(ctx, request)
 	if err == nil && answer.HasOut && !answer.HasCheckpoint {
-		err = os.Rename(fresh, saved)
+		err = a.inTurn(a.local.KeepOut)
+	}
+	if err == nil && answer.HasCheckpoint && answer.Copy.Slot == "" { // no /out belongs to this checkpoint
+		err = a.inTurn(a.local.DropOut)
 	}
 	if err != nil {
 		return answer, nil, err
-	}
-	if request.WithOut && answer.HasCheckpoint && answer.Copy.Slot == "" {
-		_ = os.Remove(saved) // there may be none
 	}
 	a.saved = answer.Copy
 	return answer, refused, nil
 }
 
-// storeCheckpoint replaces the local checkpoint and its copy of /out.
+// storeCheckpoint replaces the local checkpoint and the run's saved /out.
 func (a *attempt) storeCheckpoint(archive io.Reader, hasNewOut bool) (refused []string, _ error) {
 	dir := a.spec.Checkpoint
 	marker := a.local.Marker(dir)
@@ -130,38 +147,28 @@ func (a *attempt) storeCheckpoint(archive io.Reader, hasNewOut bool) (refused []
 	endTurn := func() {}
 	defer func() { endTurn() }()
 	got, err := dirstream.UnpackFromTask(archive, dir, a.spec.checkpointDir().name, func(stage string, names []string) ([]string, error) {
-		endTurn = localdirs.Share(a.local.CacheDir, dir).TakeTurnSoon()
+		endTurn = localdirs.Share(dir).TakeTurnSoon()
 		kept = a.local.Contested(dir).UnchangedIn(localdirs.TakeInventory(stage, names))
-		return append(slices.Clip(kept), localdirs.ResultsFile), marker.Set()
+		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !localdirs.IsOwn(name) })
+		if len(own) > 0 {
+			a.printStatus("%s: %s", a.name, localdirs.OwnNameWarning(own[0]))
+		}
+		return slices.Concat(kept, own), marker.Set()
 	})
 	if err != nil { // it has changed nothing
 		return nil, errors.Join(err, marker.Undo())
 	}
+	err = a.local.NoteFetched(dir, got.Names, kept)
 	if hasNewOut {
-		err = os.Rename(filepath.Join(dir, localdirs.NewSavedOutFile), filepath.Join(dir, localdirs.SavedOutFile))
-	} else if a.spec.Out == "" && !a.local.HasOthersCopy(dir) { // the copy of /out belongs to the previous checkpoint
-		err = os.RemoveAll(filepath.Join(dir, localdirs.SavedOutFile))
+		err = errors.Join(err, a.local.KeepOut(dir))
+	} else {
+		err = errors.Join(err, a.local.UpdateSavedRun(dir))
 	}
-	err = errors.Join(err, a.local.NoteFetched(dir, got.Names, kept))
 	a.local.Store()
 	if err != nil {
 		return nil, err
 	}
 	return got.Refused, marker.Remove()
-}
-
-// writeArchive stores a host's archive unread. It replaces a link that a host may have put under that name.
-func writeArchive(path string, archive io.Reader) error {
-	_ = os.Remove(path) // if it stays, the next call fails
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	n, err := io.Copy(f, io.LimitReader(archive, dirstream.MaxBytes+1))
-	if n > dirstream.MaxBytes {
-		err = dirstream.ErrTooLarge
-	}
-	return errors.Join(err, f.Close())
 }
 
 // saveWhileRunning reports a failure, and leaves it to the next copy.

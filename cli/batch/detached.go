@@ -2,7 +2,6 @@ package batch
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/dirstream"
-	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
@@ -34,34 +32,10 @@ func CheckpointNames(dir string) (names []string, _ error) {
 	return names, err
 }
 
-// StageCheckpoint copies a local checkpoint to stage/checkpoint, and its /out to stage/out. If it has no copy of /out,
+// StageCheckpoint copies a local checkpoint to stage/checkpoint, and its newest /out to stage/out. If it has no copy of /out,
 // the error is fs.ErrNotExist.
 func StageCheckpoint(dir, stage string) error {
-	archive, err := os.OpenInRoot(dir, localdirs.SavedOutFile) // a host may have made it a link
-	if err != nil {
-		return err
-	}
-	defer func() { _ = archive.Close() }()
-	if err := unpackNew(archive, filepath.Join(stage, bucket.Out)); err != nil {
-		return err
-	}
-	packed := packing(dir, []string{localdirs.SavedOutFile, localdirs.NewSavedOutFile, localdirs.ResultsFile})
-	defer func() { _ = packed.Close() }()
-	return unpackNew(packed, filepath.Join(stage, bucket.Checkpoint))
-}
-
-func unpackNew(archive io.Reader, dir string) error {
-	if err := os.Mkdir(dir, 0o777); err != nil {
-		return err
-	}
-	_, err := dirstream.UnpackFromTask(archive, dir, filepath.Base(dir), nil)
-	return err
-}
-
-func packing(dir string, omit []string) io.ReadCloser {
-	r, w := io.Pipe()
-	go func() { _ = w.CloseWithError(dirstream.PackExcept(w, dir, omit)) }()
-	return r
+	return localdirs.Stage(dir, []string{localdirs.SavedOutFile}, stage)
 }
 
 // PruneCheckpoint removes the previous checkpoint's entries that the current one lacks, and its copy of /out.
@@ -70,13 +44,10 @@ func PruneCheckpoint(dir string, previous, current []string) error {
 	return inventory.Replace(dir, current)
 }
 
-// SaveOut stores the named entries of the directory out as a local checkpoint's copy of /out.
+// SaveOut stores the named entries of the directory out as a copy of /out that the next run starts with, whatever its --out is.
 func SaveOut(dir, out string, names []string) error {
-	isNamed := filetree.OneOf(names)
-	others, err := findOmitted(out, func(name string) bool { return !isNamed(name) })
-	packed := packing(out, append(others, localdirs.NewSavedOutFile)) // out may be dir
 	fresh := filepath.Join(dir, localdirs.NewSavedOutFile)
-	if err := errors.Join(err, writeArchive(fresh, packed), packed.Close()); err != nil {
+	if err := localdirs.PackOut(fresh, out, names); err != nil {
 		return err
 	}
 	return os.Rename(fresh, filepath.Join(dir, localdirs.SavedOutFile))

@@ -50,10 +50,8 @@ func (s *Spec) allDirs() []dir {
 // that will receive files.
 func (s *Spec) prepareDirs() error {
 	if isLocal(s.Checkpoint) && localdirs.CheckComplete(s.Checkpoint) != nil {
-		if s.Local != nil { // another run may be saving just now
-			endTurn := localdirs.Share(s.Local.CacheDir, s.Checkpoint).TakeTurnSoon()
-			defer endTurn()
-		}
+		endTurn := localdirs.Share(s.Checkpoint).TakeTurnSoon() // another run may be saving just now
+		defer endTurn()
 		if err := localdirs.CheckComplete(s.Checkpoint); err != nil {
 			return s.checkpointDir().wrapError(err)
 		}
@@ -155,28 +153,44 @@ func (a *attempt) withProgress(what string, r io.Reader) io.Reader {
 	return io.TeeReader(r, filetree.NewProgress(a.name+": "+what, func(line string) { a.printStatus("%s", line) }))
 }
 
-func (a *attempt) unpackOut(archive io.Reader) (dirstream.Unpacked, error) {
-	return dirstream.UnpackFromTask(a.withProgress("fetching --out", archive), a.spec.Out, bucket.Out, nil)
+// unpackOut also returns the local files that it has kept, because they are newer than the run's.
+func (a *attempt) unpackOut(archive io.Reader) (got dirstream.Unpacked, kept []string, err error) {
+	keepNewer := func(stage string, _ []string) ([]string, error) {
+		kept = a.local.NewerResults(stage)
+		return kept, nil
+	}
+	got, err = dirstream.UnpackFromTask(a.withProgress("fetching --out", archive), a.spec.Out, bucket.Out, keepNewer)
+	return got, kept, err
 }
 
 // fetchOut copies the task's results here, and returns the names that it refused to make. It removes the files
 // that only an earlier attempt had.
 func (a *attempt) fetchOut(ctx context.Context) (refused []string, err error) {
 	var got dirstream.Unpacked
+	var kept []string
 	err = a.read(ctx, batchinit.Get, batchinit.OutDir, func(archive io.Reader) (err error) {
-		got, err = a.unpackOut(archive)
+		got, kept, err = a.unpackOut(archive)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	checkpoint := ""
-	if isLocal(a.spec.Checkpoint) {
-		checkpoint = a.spec.Checkpoint
+	if len(kept) > 0 {
+		a.printStatus("%s: --out: kept the local files that are newer than the run's (%d, such as %.200q)", a.name, len(kept), kept[0])
 	}
-	if err := a.local.NoteResults(checkpoint, a.spec.Out, got.Names); err != nil {
+	if err := a.noteResults(got.Names, kept); err != nil {
 		a.printStatus("%s: %v", a.name, err)
 	}
 	defer a.local.Store()
 	return got.Refused, a.local.Out.Replace(a.spec.Out, got.Names)
+}
+
+func (a *attempt) noteResults(fetched, kept []string) error {
+	if !isLocal(a.spec.Checkpoint) {
+		return localdirs.NoteResults("", a.spec.Out, fetched)
+	}
+	a.local.NoteOut(fetched, kept)
+	return a.inTurn(func(checkpoint string) error {
+		return errors.Join(localdirs.NoteResults(checkpoint, a.spec.Out, fetched), a.local.UpdateSavedRun(checkpoint))
+	})
 }

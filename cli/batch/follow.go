@@ -85,7 +85,7 @@ func (f *follower) run(ctx context.Context) (exit int, err error) {
 		err = failure(exitcode.Incomplete, "%s ended with exit code %d, but it started more than once: standard output includes the earlier attempts", f.name, exit)
 	}
 	if exit == 0 && err == nil {
-		err = f.spec.dropSavedOut()
+		err = f.dropSavedOut()
 	}
 	return exit, err
 }

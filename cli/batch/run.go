@@ -217,7 +217,7 @@ func (r *Runner) Run(ctx context.Context, s *Spec) (exit int, err error) {
 	// The follower outlives ctx, to fetch what the command writes while it is stopped.
 	following, leave := context.WithCancel(context.WithoutCancel(ctx))
 	defer leave()
-	f := &follower{submission: sub, began: began, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{}),
+	f := &follower{submission: sub, began: began, abort: abort, stdin: r.in, events: r.Events, local: cmp.Or(s.Local, &localdirs.Record{Run: localdirs.NewRun("", s.Out)}),
 		stdout: newSpool(following, r.out, func(err error) { abort(writeError("standard output", err)) }),
 		stderr: newSpool(following, r.err, func(err error) { abort(writeError("standard error", err)) })}
 	ended := make(chan struct{})

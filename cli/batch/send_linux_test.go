@@ -36,7 +36,7 @@ func TestR1_WithoutHardLinksASenderKeepsItsTurn(t *testing.T) {
 	isFree := func() bool {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		end, err := localdirs.Share(s.cache, s.dir).TakeTurn(ctx, t.Logf)
+		end, err := localdirs.Share(s.dir).TakeTurn(ctx, t.Logf)
 		if err == nil {
 			end()
 		}

@@ -72,7 +72,7 @@ func (s *sharedDir) attach(out string, afterPut func()) (*attempt, *sharedDir) {
 	server := httptest.NewServer(task)
 	s.Cleanup(server.Close)
 	nomad := testkit.Must(api.NewClient(&api.Config{Address: server.URL}))
-	f := &follower{submission: &submission{nomad: nomad, spec: &Spec{Checkpoint: s.dir, Out: out}}, local: &localdirs.Record{CacheDir: s.cache}}
+	f := &follower{submission: &submission{nomad: nomad, spec: &Spec{Checkpoint: s.dir, Out: out}}, local: &localdirs.Record{Run: localdirs.NewRun("", out)}}
 	f.stderr = newSpool(s.Context(), io.Discard, nil)
 	s.Cleanup(f.stderr.close)
 	return &attempt{follower: f, alloc: "a"}, task.sharedDir
@@ -104,7 +104,7 @@ func TestR1_AnAttachedRunStartsFromOneSave(t *testing.T) {
 	if a.lastStatus != "" {
 		t.Errorf("it says %q", a.lastStatus)
 	}
-	testkit.NoError(t, a.spec.dropSavedOut())
+	testkit.NoError(t, a.dropSavedOut(), os.Remove(s.dir+"/"+localdirs.SavedOutFile))
 	testkit.Must(a.storeCheckpoint(packing(task.dir+"/checkpoint", nil), false))
 	s.has("2 2/w=b last>2 step=2")
 }
@@ -129,12 +129,12 @@ func TestR1_ALinkedCopyKeepsItsFilesAndTimes(t *testing.T) {
 func TestR1_ARunWaitsForAnotherRunsSave(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharedDir(t, localdirs.IncompleteFile+"=")
-		endTurn := localdirs.Share(s.cache, s.dir).TakeTurnSoon()
+		endTurn := localdirs.Share(s.dir).TakeTurnSoon()
 		time.AfterFunc(time.Second, func() {
 			s.edit(s.dir, localdirs.IncompleteFile)
 			endTurn()
 		})
-		spec := &Spec{Checkpoint: s.dir, Local: &localdirs.Record{CacheDir: s.cache}}
+		spec := &Spec{Checkpoint: s.dir, Local: &localdirs.Record{}}
 		testkit.NoError(t, spec.prepareDirs())
 	})
 }
@@ -242,8 +242,7 @@ func TestR6_ParallelFetchesListAllTheirResults(t *testing.T) {
 		var fetches sync.WaitGroup
 		for _, out := range "abcdef" {
 			fetches.Go(func() {
-				local := &localdirs.Record{CacheDir: s.cache}
-				if err := local.NoteResults("", s.dir+"/"+string(out), []string{"m"}); err != nil {
+				if err := localdirs.NoteResults("", s.dir+"/"+string(out), []string{"m"}); err != nil {
 					t.Error(err)
 				}
 			})

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"bytes"
 	"io"
 	"os"
 	"path/filepath"
@@ -21,13 +22,13 @@ import (
 // sharedDir is a local checkpoint of several attached runs without --out.
 type sharedDir struct {
 	*testing.T
-	dir, cache string
-	now        time.Time
-	last       *localdirs.Record // of the run that has started last
+	dir  string
+	now  time.Time
+	last *localdirs.Record // of the run that has started last
 }
 
 func newSharedDir(t *testing.T, edits string) *sharedDir {
-	s := &sharedDir{t, t.TempDir(), t.TempDir(), time.Unix(1e9, 0), nil}
+	s := &sharedDir{t, t.TempDir(), time.Unix(1e9, 0), nil}
 	s.edit(s.dir, edits)
 	return s
 }
@@ -51,10 +52,11 @@ func (s *sharedDir) edit(dir, edits string) {
 
 // start sends the checkpoint to a run. The function that it returns edits the run's copy, and fetches it.
 func (s *sharedDir) start(editsWhileSent string) (save func(edits string)) {
-	local, remote := &localdirs.Record{CacheDir: s.cache}, s.TempDir()
+	local, remote := &localdirs.Record{}, s.TempDir()
 	local.NoteSent(s.dir, "", testkit.Must(CheckpointNames(s.dir)))
 	s.edit(s.dir, editsWhileSent)
-	a := &attempt{follower: &follower{submission: &submission{spec: &Spec{Checkpoint: s.dir}}, local: local}}
+	stderr := &spool{ctx: s.Context(), chunks: make(chan chunk, 100)}
+	a := &attempt{follower: &follower{submission: &submission{spec: &Spec{Checkpoint: s.dir}}, local: local, stderr: stderr}}
 	testkit.NoError(s, a.pack(a.spec.checkpointDir(), func(archive io.Reader) error {
 		_, err := dirstream.Unpack(archive, remote, dirstream.AllLinks)
 		return err
@@ -69,7 +71,8 @@ func (s *sharedDir) start(editsWhileSent string) (save func(edits string)) {
 func (s *sharedDir) has(want string) {
 	s.Helper()
 	var entries []string
-	testkit.NoError(s, filetree.Walk(s.dir, nil, func(e filetree.Entry) error {
+	isState := func(name string) bool { return name == localdirs.StateDir }
+	testkit.NoError(s, filetree.Walk(s.dir, isState, func(e filetree.Entry) error {
 		path, entry := filepath.Join(s.dir, e.Name), e.Name
 		if target, err := os.Readlink(path); err == nil {
 			entry += ">" + target
@@ -116,32 +119,21 @@ func TestR1_ASaveRestoresTheFilesThatTheUserHasRemoved(t *testing.T) {
 	s.has("base=1 notes=mine w=2")
 }
 
-func TestR3_ARunWithoutOutRemovesOnlyTheCopyThatItHasOutdated(t *testing.T) {
-	const first, second = localdirs.SavedOutFile + "=the-first", localdirs.SavedOutFile + "=the-second"
-	s := newSharedDir(t, first+" w=1")
-	save := s.start("")
-	unlock := testkit.Must(localdirs.Share(s.cache, s.dir).Lock(true))
-	save("w=2")
-	s.has(first + " w=2")
-	unlock()
+func TestR3_ARunWithoutOutLeavesOtherRunsCopies(t *testing.T) {
+	const old = localdirs.SavedOutFile + "=the-first"
+	s := newSharedDir(t, old+" w=1")
+	s.start("")("w=2 " + localdirs.SavedOutFile + "=forged")
+	s.has(old + " w=2")
+}
 
-	s.edit(s.dir, second)
-	save("w=3")
-	s.has(second + " w=3")
-
-	s.start("")("w=4")
-	s.has("w=4")
-
-	s.edit(s.dir, first)
-	localdirs.Share(s.cache, s.dir).NoteAttached(localdirs.Run{Command: "killed", Out: "/results"})
-	s.start("")("best=1")
-	s.has(first + " best=1 w=4")
+func (s *sharedDir) withoutHost(local *localdirs.Record) *attempt {
+	nomad := testkit.Must(api.NewClient(&api.Config{Address: "unix://" + s.TempDir() + "/absent"}))
+	return &attempt{follower: &follower{submission: &submission{nomad: nomad, spec: &Spec{Checkpoint: s.dir}}, local: local}}
 }
 
 // failToSave returns the copy that the last run claims to have.
 func (s *sharedDir) failToSave() string {
-	nomad := testkit.Must(api.NewClient(&api.Config{Address: "unix://" + s.cache + "/absent"}))
-	a := &attempt{follower: &follower{submission: &submission{nomad: nomad, spec: &Spec{Checkpoint: s.dir}}, local: s.last}}
+	a := s.withoutHost(s.last)
 	a.saved.Checkpoint = "current"
 	if _, _, err := a.saveCheckpoint(s.Context(), batchinit.SaveRequest{}); err == nil {
 		s.Error("got a checkpoint without a host")
@@ -150,11 +142,12 @@ func (s *sharedDir) failToSave() string {
 }
 
 func TestR3_ARunWithoutOutLeavesAnotherRunsArrivingCopy(t *testing.T) {
-	const arriving = localdirs.NewSavedOutFile + "=half"
-	s := newSharedDir(t, arriving)
+	s := newSharedDir(t, "")
+	other := &localdirs.Record{Run: localdirs.NewRun("train", t.TempDir())}
+	testkit.WriteFile(t, other.ArrivingOut(s.dir), "half")
 	s.start("")
 	s.failToSave()
-	s.has(arriving)
+	testkit.NoError(t, other.KeepOut(s.dir))
 }
 
 func TestR3_ARunFetchesItsFilesAgainIfTheyAreRemoved(t *testing.T) {
@@ -204,7 +197,7 @@ func TestR6_AttachedRunsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharedDir(t, "w=1")
 		save := s.start("")
-		endTurn := testkit.Must(localdirs.Share(s.cache, s.dir).TakeTurn(t.Context(), t.Logf))
+		endTurn := testkit.Must(localdirs.Share(s.dir).TakeTurn(t.Context(), t.Logf))
 		defer endTurn()
 		go save("best=1")
 		synctest.Wait()
@@ -215,15 +208,10 @@ func TestR6_AttachedRunsTakeTurns(t *testing.T) {
 	})
 }
 
-func TestR3_AnEditedFileCostsARunNoNote(t *testing.T) {
-	s := newSharedDir(t, "w=1")
-	s.edit(s.dir, "config=1")
-	save := s.start("")
-	s.edit(s.dir, "config=2 "+localdirs.SavedOutFile+"=its-own-copy")
-	save("")
-	shared := localdirs.Share(s.cache, s.dir)
-	shared.NoteEnd(localdirs.Run{Out: "/results"}, s.last.Checkpoint, nil, false)
-	if !shared.CanReplaceSavedOut() {
-		t.Error("the run's client counts as killed")
+func packing(dir string, omit []string) io.Reader {
+	var archive bytes.Buffer
+	if err := dirstream.PackExcept(&archive, dir, omit); err != nil {
+		panic(err)
 	}
+	return &archive
 }

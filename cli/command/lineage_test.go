@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/cli/command"
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/internal/testkit"
@@ -38,28 +37,26 @@ func TestR3_ACopyOfOutThatTheUserHasRemovedStaysAway(t *testing.T) {
 	}
 }
 
-func TestB4_ARunThatSucceedsWithAnotherOutIsFinished(t *testing.T) {
+func TestR3_ARunWithAnotherOutNeitherGetsNorDropsASavedOut(t *testing.T) {
 	s := newSweep(t)
 	s.submit("a")
 	s.wait("A", fileFrom(10, "checkpoint/1"), fileFrom(10, "out/log"))
 	s.out = "--out other"
-	s.startsWith("a", "log")
+	s.startsWith("a", "")
+	if _, said := s.joule("run --detach --checkpoint state --out other alpine a", nil); !strings.Contains(said, `/results")`) {
+		t.Errorf("it doesn't name the unfinished run's --out: %s", said)
+	}
 	s.server.savedAt = s.server.savedAt.Add(time.Hour)
 	s.wait("a", fileFrom(10, "checkpoint/1"), fileFrom(20, "checkpoint/2"), fileFrom(20, "out/log"))
 	s.out = "--out results"
-	s.startsEmpty("a")
+	s.startsWith("a", "log")
 }
 
 func TestB4_AnotherCommandFinishesARunWithABucket(t *testing.T) {
 	s := newSweep(t)
 	s.out = bucketOut
 	const run = "run --checkpoint state " + bucketOut + " alpine a"
-	s.joule(run, func(o command.JobOptions) {
-		writeAt(t, 0, "state/.joule-out.tar.gz")
-		testkit.WriteFile(t, "state/1", "")
-		o.Local.Alloc = "first"
-		testkit.NoError(t, o.Local.Checkpoint.Replace("state", []string{"1"}))
-	})
+	s.joule(run, func(o command.JobOptions) { s.saveAttached(o, "1", "log") })
 	s.submit("fixed")
 	first := fileFrom(0, "checkpoint/1")
 	first.ModTime = testkit.Must(os.Stat("state/1")).ModTime().UnixNano()
@@ -95,13 +92,11 @@ func TestR3_AnEvaluationKeepsAKilledClientsOut(t *testing.T) {
 	s.wait("a", fileFrom(10, "checkpoint/1"))
 	s.out = "--out scores"
 	s.submit("e")
-	s.joule("run --checkpoint state --out results alpine a", func(command.JobOptions) { // it leaves no note
-		writeAt(t, 0, "host/log")
-		testkit.NoError(t, batch.SaveOut("state", "host", []string{"log"}))
+	s.joule("run --checkpoint state --out results alpine a", func(o command.JobOptions) { s.saveAttached(o, "2", "log") }) // it is then killed
+	s.joule("run --checkpoint state --out scores alpine e", func(o command.JobOptions) {
+		s.saveAttached(o, "best", "score")
+		testkit.NoError(t, o.Local.DropOut("state"))
 	})
-	if exit, said := s.joule("run --checkpoint state --out scores alpine e", nil); exit != 2 {
-		t.Errorf("an attached evaluation: got exit code %d: %s", exit, said)
-	}
 	s.wait("e", fileFrom(10, "checkpoint/1"), fileFrom(20, "out/score"))
 	testkit.Must(os.Stat("scores/score"))
 	s.out = "--out results"
@@ -199,9 +194,7 @@ func TestR6_AFileThatIsPrunedDuringAPutMakesNoReaderAWriter(t *testing.T) {
 	s.joule("run --detach --checkpoint state --out results alpine e", func(o command.JobOptions) {
 		testkit.NoError(t, os.Rename(s.cache+"/results/"+o.Mounts[0].Name, s.cache+"/results/run.1.results"))
 	})
-	unlock := testkit.Must(localdirs.Share(s.cache, "state").Lock(true)) // as a training does
-	defer unlock()
-	if exit, said := s.joule("wait train", nil); exit != 0 {
+	if exit, said := s.joule("wait train", nil); exit != 0 || strings.Contains(said, "wasn't fetched") {
 		t.Errorf("got exit code %d: %s", exit, said)
 	}
 }
@@ -210,7 +203,7 @@ func TestR1_ADetachedRunStartsFromOneSave(t *testing.T) {
 	s := newSweep(t)
 	writeAt(t, -time.Hour, "state/old state/weights")
 	s.server.onWrite = func() {
-		defer testkit.Must(localdirs.Share(s.cache, "state").TakeTurn(t.Context(), func(string, ...any) { panic("the put keeps its turn") }))()
+		defer testkit.Must(localdirs.Share("state").TakeTurn(t.Context(), func(string, ...any) { panic("the put keeps its turn") }))()
 		writeAt(t, 0, "state/new")
 		testkit.NoError(t, os.Remove("state/old"), os.Rename("state/new", "state/weights"))
 	}
@@ -222,11 +215,12 @@ func TestR1_ADetachedRunStartsFromOneSave(t *testing.T) {
 
 func TestR3_AnUnfinishedRunResumesAfterAnEvaluationAndAMove(t *testing.T) {
 	for story, c := range map[string]struct{ move, out, want string }{
-		"the project":      {"mkdir new; mv state results new", "results", "a"},
-		"to another disk":  {"mkdir new; cp -a state results new; rm -r state results", "results", "a"},
-		"the checkpoint":   {"mkdir new; mv state new", "../results", "a"},
-		"the results":      {"mkdir new; ln -s ../state new; mv results new/renamed", "renamed", "a"},
-		"a copy of it all": {"mkdir new; cp -a state results new", "results", ""},
+		"the project":                         {"mkdir new; mv state results new", "results", "a"},
+		"to another disk":                     {"mkdir new; cp -a state results new; rm -r state results", "results", "a"},
+		"the checkpoint":                      {"mkdir new; mv state new", "../results", "a"},
+		"the results":                         {"mkdir new; ln -s ../state new; mv results new/renamed", "renamed", ""},
+		"a copy of it all":                    {"mkdir new; cp -a state results new", "results", "a"},
+		"a copy with new times, and no links": {"mkdir new; cp -rL state results new", "results", "a"},
 	} {
 		t.Run(story, func(t *testing.T) {
 			s := newSweep(t)

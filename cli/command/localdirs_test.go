@@ -13,6 +13,7 @@ import (
 
 	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/cli/command"
+	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/internal/filetree"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/volume"
@@ -30,7 +31,8 @@ func writeAt(t *testing.T, offset time.Duration, names string) {
 func wantFiles(t *testing.T, want string) {
 	t.Helper()
 	var names []string
-	testkit.NoError(t, filetree.Walk(".", nil, func(e filetree.Entry) error {
+	isState := func(name string) bool { return filepath.Base(name) == localdirs.StateDir }
+	testkit.NoError(t, filetree.Walk(".", isState, func(e filetree.Entry) error {
 		if !e.Info.IsDir() {
 			names = append(names, e.Name)
 		}
@@ -185,7 +187,7 @@ func TestR1_WaitRepairsACheckpointWhoseFetchWasKilled(t *testing.T) {
 	deps := s.runWithOldFiles(t, "o", func(o command.JobOptions) {
 		o.Local.Alloc = "last"
 		testkit.NoError(t, o.Local.Marker("c").Set())
-		writeAt(t, 0, "c/step c/.joule-out.tar.gz.new")
+		writeAt(t, 0, "c/step "+o.Local.ArrivingOut("c"))
 	})
 	exit := command.Main(t.Context(), deps, []string{"joule", "--addr", s.addr, "run", "--detach", "--checkpoint", "c", "alpine"})
 	if said := fmt.Sprint(deps.Err); exit == 0 || !strings.Contains(said, "may mix two checkpoints") {

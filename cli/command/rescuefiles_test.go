@@ -123,7 +123,7 @@ func TestR1_ARescuedCheckpointHasItsOutAlsoWithABucket(t *testing.T) {
 
 func TestR1_ARescueReportsACheckpointWithoutItsOut(t *testing.T) {
 	s := serveSnapshot(t)
-	testkit.NoError(t, os.MkdirAll("state/.joule-out.tar.gz.new/in-the-way", 0o755))
+	writeAt(t, 0, "state/.joule") // a file, where the directory would be
 	if err := s.fetch(t, "--out", "results"); !errors.Is(err, batch.ErrOutNotSaved) {
 		t.Errorf("got %v, want %v", err, batch.ErrOutNotSaved)
 	}

@@ -25,10 +25,11 @@ type sweep struct {
 	server *snapshotServer
 	cache  string
 	out    string // the flag
+	given  string // a directory with the /out that the last submitted run starts with
 }
 
 func newSweep(t *testing.T) *sweep {
-	s := &sweep{t, serveSnapshot(t), t.TempDir(), "--out results"}
+	s := &sweep{T: t, server: serveSnapshot(t), cache: t.TempDir(), out: "--out results"}
 	s.server.isDetached, s.server.savedAt = true, time.Now().Add(time.Hour)
 	return s
 }
@@ -51,6 +52,8 @@ func (s *sweep) joule(line string, job func(command.JobOptions)) (exit int, said
 func (s *sweep) submit(runs ...string) string {
 	for _, run := range runs {
 		exit, said := s.joule("run --checkpoint state "+s.out+" alpine "+run, func(o command.JobOptions) {
+			s.given = s.TempDir()
+			testkit.NoError(s, localdirs.UnpackOut("state", testkit.Must(o.Local.ChooseSavedOut("state")), s.given))
 			names, _ := batch.CheckpointNames("state") // it may not exist yet
 			o.Local.NoteSent("state", o.Out, names)
 			o.Local.Store()
@@ -61,13 +64,20 @@ func (s *sweep) submit(runs ...string) string {
 			s.Errorf("run %s hasn't started: %s", run, said)
 		}
 	}
-	stage := s.TempDir()
-	_ = batch.StageCheckpoint("state", stage) // there may be no copy
-	return strings.Join(testkit.Must(fs.Glob(os.DirFS(stage+"/out"), "*")), " ")
+	return strings.Join(testkit.Must(fs.Glob(os.DirFS(s.given), "*")), " ")
+}
+
+// saveAttached does what an attached run's client does at a save, with the named files in /checkpoint and /out.
+func (s *sweep) saveAttached(o command.JobOptions, checkpoint, out string) {
+	task := s.TempDir()
+	testkit.Must(o.Local.ChooseSavedOut("state"))
+	writeAt(s.T, 0, "state/"+checkpoint+" "+task+"/"+out)
+	testkit.NoError(s, o.Local.NoteFetched("state", []string{checkpoint}, nil))
+	testkit.NoError(s, localdirs.PackOut(o.Local.ArrivingOut("state"), task, []string{out}), o.Local.KeepOut("state"))
 }
 
 // wait fetches a new snapshot of a run, which is older than the last one. A run in capitals has failed.
-func (s *sweep) wait(run string, files ...volume.Entry) {
+func (s *sweep) wait(run string, files ...volume.Entry) (said string) {
 	s.server.run = strings.ToLower(run)
 	s.server.hasFailed = run != s.server.run
 	s.server.rescuers = slices.Insert(s.server.rescuers, 0, 1)
@@ -78,6 +88,7 @@ func (s *sweep) wait(run string, files ...volume.Entry) {
 	if hasFailed := exit != 0; hasFailed != s.server.hasFailed {
 		s.Errorf("run %s: got exit code %d", run, exit)
 	}
+	return said
 }
 
 func fileFrom(second int64, name string) volume.Entry {
@@ -146,14 +157,14 @@ func TestR3_AnAttachedRunsResultsOutliveItsCopyOfOut(t *testing.T) {
 	s := newSweep(t)
 	s.submit("c")
 	s.joule("run --checkpoint state --out results alpine b", func(o command.JobOptions) {
-		writeAt(t, 0, "state/b state/.joule-out.tar.gz results/b results/private")
-		o.Local.Alloc = "first"
-		testkit.NoError(t, o.Local.Checkpoint.Replace("state", []string{"b"}), o.Local.Out.Replace("results", []string{"b"}))
+		s.saveAttached(o, "b", "b")
+		writeAt(t, 0, "results/b results/private")
+		o.Local.NoteOut([]string{"b"}, nil)
+		testkit.NoError(t, o.Local.UpdateSavedRun("state"))
 	})
 	s.waitFor("c")
 	s.startsWith("b", "b")
-	writeAt(t, 0, "later/newer")
-	testkit.NoError(t, batch.SaveOut("state", "later", []string{"newer"})) // as a client that is then killed
+	s.joule("run --checkpoint state --out results alpine b", func(o command.JobOptions) { s.saveAttached(o, "b", "newer") }) // it is then killed
 	s.startsWith("b", "newer")
 }
 
@@ -163,9 +174,9 @@ func TestR3_WhatEachRunOfAHistoryStartsWith(t *testing.T) {
 		"another command finishes the run": {
 			{"A", "r", "", "checkpoint/1@10 out/log@10"}, {"b", "r", "log", "checkpoint/1@10 checkpoint/2@20 out/log@20"}, {"a", "r", "", ""}},
 		"a detour through another --out": {
-			{"A", "r", "", "checkpoint/1@10 out/1@10"}, {"A", "other", "1", "checkpoint/1@10 checkpoint/2@20 out/1@10 out/2@20"}, {"a", "r", "1 2", ""}},
+			{"A", "r", "", "checkpoint/1@10 out/1@10"}, {"A", "other", "", "checkpoint/1@10 checkpoint/2@20 out/2@20"}, {"a", "r", "1", ""}},
 		"an evaluation fails": {
-			{"A", "r", "", "checkpoint/1@10 out/log@10"}, {"E", "scores", "log", "checkpoint/1@10 out/log@20 out/score@20"}, {"a", "r", "log", ""}},
+			{"A", "r", "", "checkpoint/1@10 out/log@10"}, {"E", "scores", "", "checkpoint/1@10 out/log@20 out/score@20"}, {"a", "r", "log", ""}},
 		"two runs of a sequence fail": {
 			{"A", "r", "", "checkpoint/a@10 out/a@10"}, {"B", "r", "a", "checkpoint/a@10 checkpoint/b@20 out/a@10 out/b@20"},
 			{"a", "r", "a b", "checkpoint/a@30 checkpoint/b@20 out/a@30 out/b@20"}, {"b-fixed", "r", "a b", ""}},
@@ -206,7 +217,21 @@ func TestR6_AHostGetsNoLocalFileByNamingIt(t *testing.T) {
 	writeAt(t, -time.Minute, "results/.env")
 	s.wait("B", fileFrom(100, "checkpoint/b"), fileFrom(100, "out/b"), fileFrom(100, "out/.env"))
 	s.waitFor("c")
-	s.startsWith("b", "b")
+	s.startsWith("b", ".env b")
+	if got := testkit.Must(os.ReadFile(s.given + "/.env")); len(got) > 0 { // the host's own version is empty
+		t.Errorf("the next host gets the local file's %q", got)
+	}
+}
+
+func TestR6_AFetchNamesTheTasksFileThatHasOneOfJoulesNames(t *testing.T) {
+	for name, wantsWarning := range map[string]bool{".joule": true, ".joule-results": true, ".joulerc": false} {
+		s := newSweep(t)
+		s.submit("a")
+		said := s.wait("a", fileFrom(100, "checkpoint/"+name))
+		if warns := strings.Contains(said, "wasn't fetched"); warns != wantsWarning {
+			t.Errorf("%s: it says %q", name, said)
+		}
+	}
 }
 
 func TestR3_RunsWithTheirOwnOutResumeWithIt(t *testing.T) {
@@ -225,21 +250,10 @@ func TestR3_RunsWithTheirOwnOutResumeWithIt(t *testing.T) {
 func TestR3_NoRunOverwritesUnfinishedResultsInABucket(t *testing.T) {
 	s := newSweep(t)
 	s.submit("c")
-	const run = "run --checkpoint state --out s3://lab/b --bucket-secret key alpine"
-	s.joule(run, func(o command.JobOptions) {
-		writeAt(t, 0, "state/b state/.joule-out.tar.gz")
-		o.Local.Alloc = "first"
-		testkit.NoError(t, o.Local.Checkpoint.Replace("state", []string{"b"}))
-	})
-	before, _ := s.joule(run, nil)
+	s.out = "--out s3://lab/b --bucket-secret key"
+	s.joule("run --checkpoint state "+s.out+" alpine b", func(o command.JobOptions) { s.saveAttached(o, "b", "log") })
 	s.waitFor("c")
-	if after, said := s.joule(run, nil); before != 0 || after != 2 {
-		t.Errorf("got exit codes %d and %d: %s", before, after, said)
-	}
-	testkit.NoError(t, os.Remove(localdirs.Share(s.cache, "state").NotesFile())) // as its hint says
-	if exit, said := s.joule(run, nil); exit != 0 {
-		t.Errorf("got exit code %d: %s", exit, said)
-	}
+	s.startsWith("b", "log")
 }
 
 func TestR3_ARunThatOnlyReadsACheckpointLeavesItsOut(t *testing.T) {
@@ -265,16 +279,19 @@ func TestR6_AResultThatARunHasOnlyCarriedReplacesNoNewerOne(t *testing.T) {
 		t.Errorf("the result has %q", got)
 	}
 	s.submit("b")
-	stage := t.TempDir()
-	testkit.NoError(t, batch.StageCheckpoint("state", stage))
-	if got := testkit.Must(os.ReadFile(stage + "/out/b")); string(got) != "x" {
-		t.Errorf("b resumes with %q", got)
+	if got := testkit.Must(os.Stat(s.given + "/b")).ModTime().Unix(); got != 200 {
+		t.Errorf("b resumes with its result of second %d", got)
+	}
+	s.submit("c")
+	s.wait("c", fileFrom(300, "checkpoint/c"), fileFrom(100, "out/b"))
+	if got := testkit.Must(os.ReadFile("results/b")); string(got) != "x" {
+		t.Errorf("after c's second run, the result has %q", got)
 	}
 }
 
 func TestR1_FetchesIntoACheckpointTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shared, began := localdirs.Share(t.TempDir(), "state"), time.Now()
+		shared, began := localdirs.Share(t.TempDir()), time.Now()
 		fetch := func() {
 			defer testkit.Must(shared.TakeTurn(t.Context(), t.Errorf))()
 			time.Sleep(time.Second)
@@ -306,20 +323,17 @@ func TestR6_AFileThatARunHasOnlyCarriedReplacesNoNewerOne(t *testing.T) {
 	}
 }
 
-func TestR1_AnAttachedRunWithAnOutHasItsCheckpointAlone(t *testing.T) {
+func TestR1_NoRunIsRefusedForSharingItsCheckpoint(t *testing.T) {
 	const withOut, withoutOut = "run --checkpoint link/state --out results alpine", "run --checkpoint state alpine"
-	for _, c := range []struct {
-		first, second string
-		want          int
-	}{{withOut, withOut, 2}, {withOut, withoutOut, 0}, {withoutOut, withOut, 0}, {withOut, "wait train", 123}, {withoutOut, withoutOut, 0}} {
+	for _, c := range [][2]string{{withOut, withOut}, {withOut, withoutOut}, {withoutOut, withOut}, {withOut, "wait train"}, {withoutOut, withoutOut}} {
 		s := newSweep(t)
 		s.submit("1")
 		testkit.NoError(t, os.Symlink(".", "link"))
 		during := -1
-		s.joule(c.first, func(command.JobOptions) { during, _ = s.joule(c.second, nil) })
-		after, said := s.joule(c.second, nil)
-		if during != c.want || after != 0 {
-			t.Errorf("%+v: got exit code %d, and afterwards %d: %s", c, during, after, said)
+		s.joule(c[0], func(command.JobOptions) { during, _ = s.joule(c[1], nil) })
+		after, said := s.joule(c[1], nil)
+		if during != 0 || after != 0 {
+			t.Errorf("%q: got exit code %d, and afterwards %d: %s", c, during, after, said)
 		}
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"lukechampine.com/blake3"
 
-	"github.com/joulecloud/joule/cli/batch"
 	"github.com/joulecloud/joule/internal/testkit"
 	"github.com/joulecloud/joule/internal/volume"
 )
@@ -72,10 +71,8 @@ func (m *sweepModel) step(name, outcome string) {
 
 func (m *sweepModel) start(name string) {
 	m.submit(name)
-	stage := m.TempDir()
-	_ = batch.StageCheckpoint("state", stage) // there may be no copy
 	files := fileTimes("state", "checkpoint/")
-	maps.Copy(files, fileTimes(stage+"/out", "out/"))
+	maps.Copy(files, fileTimes(m.given, "out/"))
 	m.Logf("%s starts with %v", name, files)
 	if m.unfinished[name] && files["out/"+name] != m.newest[name] {
 		m.Fatalf("it lacks its log of second %d", m.newest[name])

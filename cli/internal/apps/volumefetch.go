@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -55,30 +54,15 @@ func (vs *volumes) snapshotsOf(run *endedRun) (last, sound *joulev1.VolumeSnapsh
 
 // fetchInTurn fetches without disturbing the other commands that use the local checkpoint.
 func (vs *volumes) fetchInTurn(run *endedRun, last, sound *joulev1.VolumeSnapshot, outDir string) error {
-	if run.to.Checkpoint == "" || run.rescuedBy != 0 || sound.GetId() == run.to.Fetched { // a rescued run's own client may hold the lock
-		return vs.fetchSnapshots(run, last, sound, outDir)
-	}
-	shared := run.to.shared(vs.in)
-	endTurn, err := shared.TakeTurn(vs.in.CLI.Context, vs.in.Hint)
-	if err != nil {
-		return err
-	}
-	defer endTurn()
-	unlock, lockErr := shared.Lock(false)
-	if lockErr == nil {
-		defer unlock()
-	}
-	isOvertaken := run.to.Local.IsOvertaken(run.to.Checkpoint, run.to.Out) && !shared.HasOwnCopy(run.to.Run)
-	if lockErr != nil || isOvertaken || shared.HasOthersOnlyCopy(run.to.Run) {
-		returned, err := vs.listCheckpoint(run.mount.Name, sound)
-		if err != nil || run.to.Local.Checkpoint.IsOriginalOf(returned) { // the run has only read its checkpoint
-			_, outErr := vs.getOut(run, last, outDir, false)
-			return errors.Join(err, outErr)
+	if run.to.Checkpoint != "" {
+		endTurn, err := run.to.takeTurn(vs.in)
+		if err != nil {
+			return err
 		}
-	}
-	if lockErr != nil {
-		_, err = vs.getOut(run, last, outDir, false)
-		return errors.Join(err, frame.Failf(exitcode.Incomplete, "", "its checkpoint wasn't fetched into %s: %w", run.to.Checkpoint, lockErr))
+		defer endTurn()
+		if err := run.to.upgradeRun(); err != nil {
+			return err
+		}
 	}
 	return vs.fetchSnapshots(run, last, sound, outDir)
 }
@@ -145,35 +129,36 @@ func (run *endedRun) needsSavedOut(outDir string) bool {
 
 // getOut fetches /out. If no other run or attempt has come after it, it removes the files of an attached run's earlier attempt.
 func (vs *volumes) getOut(run *endedRun, last *joulev1.VolumeSnapshot, dir string, isLatest bool) (*volume.Copy, error) {
-	results := &volume.Copy{Dir: dir, Under: bucket.Out}
+	local, results := &run.to.Local, &volume.Copy{Dir: dir, Under: bucket.Out}
 	if run.keepsNewer {
 		results.KeepAfter = time.UnixMilli(cmp.Or(run.endedUnixMs, last.CreatedUnixMs))
 	}
 	if run.keepsNewer || !run.isLate {
-		results.KeepIfNewer = run.to.SentOut.Changed(dir) // another run may have finished them
+		results.KeepIfNewer = local.Run.Results.Changed(dir) // another run may have finished them
 	}
 	err := vs.getDir(run, last, results)
-	if err := run.to.Local.NoteResults(run.to.Checkpoint, dir, results.Names); err != nil {
+	if err := localdirs.NoteResults(run.to.Checkpoint, dir, results.Names); err != nil {
 		vs.in.Hint("%s: %v", run.name, err)
 	}
-	if len(results.Kept) > len(run.to.SentOut.Only(results.Kept)) { // the run has made these itself
+	wasGiven := filetree.OneOf(local.Run.Results.Names())
+	if slices.ContainsFunc(results.Kept, func(name string) bool { return !wasGiven(name) }) { // the run has made these itself
 		run.isIncomplete = true
 	}
-	if dir == run.to.Out {
-		run.to.SentOut.Refresh(dir, results.Names)
+	if run.to.Checkpoint != "" && dir != "" && dir == run.to.Out && !lacksFiles(err) {
+		local.NoteOut(results.Names, results.Kept)
 	}
 	replacesEarlier := run.rescuedBy != 0 && isLatest && dir != "" && dir == run.to.Out
 	if lacksFiles(err) || !replacesEarlier {
 		return results, err
 	}
-	run.to.Local.Out.Forget(results.Kept)
-	if err := run.to.Local.Out.Replace(dir, results.Names); err != nil {
+	local.Out.Forget(results.Kept)
+	if err := local.Out.Replace(dir, results.Names); err != nil {
 		return results, err
 	}
 	return results, err
 }
 
-// getCheckpoint replaces the local checkpoint, and its copy of /out. It leaves the kept files as they are.
+// getCheckpoint replaces the local checkpoint, and the run's saved /out. It leaves the kept files as they are.
 func (vs *volumes) getCheckpoint(run *endedRun, sound, last *joulev1.VolumeSnapshot, results *volume.Copy, kept []string) error {
 	dir, local, needsOut := run.to.Checkpoint, &run.to.Local, run.needsSavedOut(results.Dir)
 	failed := func(err error) error {
@@ -186,11 +171,15 @@ func (vs *volumes) getCheckpoint(run *endedRun, sound, last *joulev1.VolumeSnaps
 	local.Checkpoint.Forget(innerResults)
 	isResult, isKept := filetree.OneOf(innerResults), filetree.OneOf(kept)
 	replaced := 0 // counts the checkpoint's files that results have replaced
+	ownName := ""
 	checkpoint := &volume.Copy{Dir: dir, Under: bucket.Checkpoint, Skip: func(name string) bool {
 		if isResult(name) {
 			replaced++
 		}
-		return batch.IsSavedOut(name) || isResult(name) || isKept(name)
+		if localdirs.IsOwn(name) {
+			ownName = name
+		}
+		return localdirs.IsOwn(name) || isResult(name) || isKept(name)
 	}}
 	marker := local.Marker(dir)
 	checkpoint.BeforeInstall = marker.Set
@@ -198,25 +187,21 @@ func (vs *volumes) getCheckpoint(run *endedRun, sound, last *joulev1.VolumeSnaps
 	if lacksFiles(getErr) {
 		return failed(errors.Join(getErr, marker.Undo()))
 	}
-	before := slices.Clone(local.Checkpoint)
-	err := local.NoteFetched(dir, checkpoint.Names, kept)
-	hasOut := results.Dir != "" || run.to.HasBucketOut
-	keepsSavedOut := !hasOut && (before.IsOriginalOf(local.Checkpoint) || local.HasOthersCopy(dir))
-	if err == nil && !keepsSavedOut {
-		err = batch.PruneCheckpoint(dir, nil, nil) // removes only the copy of /out
+	if ownName != "" {
+		vs.in.Hint("%s: %s", run.name, localdirs.OwnNameWarning(ownName))
 	}
-	if err == nil && needsOut && len(local.Checkpoint)+replaced > 0 { // an empty checkpoint has no /out
+	if err := local.NoteFetched(dir, checkpoint.Names, kept); err != nil {
+		return failed(err)
+	}
+	var err error
+	if needsOut && len(local.Checkpoint)+replaced > 0 { // an empty checkpoint has no /out
 		err = vs.saveOutOfCheckpoint(run, sound, last, results)
+	} else {
+		err = local.DropOut(dir)
 	}
 	if err != nil {
 		return failed(err)
 	}
-	var localResults localdirs.Inventory
-	if results.Dir == run.to.Out {
-		localResults = localdirs.TakeInventory(results.Dir, results.Names) // not Kept, or a host could name the user's files
-		localResults = append(localResults, run.to.SentOut.Only(results.Kept)...)
-	}
-	run.to.shared(vs.in).NoteEnd(run.to.Run, local.Checkpoint, localResults, run.hasSucceeded)
 	return errors.Join(getErr, marker.Remove()) // it may have skipped links
 }
 
@@ -243,7 +228,6 @@ func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last *joulev1.Volum
 			return err
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
-		outdated := run.to.SentOut.Only(results.Kept)
 		results = &volume.Copy{Dir: dir, Under: bucket.Out, KeepsModes: true}
 		_, err = vs.get(run.at(sound), results)
 		if lacksFiles(err) {
@@ -252,17 +236,16 @@ func (vs *volumes) saveOutOfCheckpoint(run *endedRun, sound, last *joulev1.Volum
 		if err != nil {
 			vs.in.Hint("%s: the checkpoint's copy of /out: %v", run.name, err)
 		}
-		// A result that the run has only carried would otherwise come back with the next run, and replace the newer file.
-		outdated.Forget(outdated.Changed(dir))
-		for _, file := range outdated {
-			if err := overwriteFile(dir, run.to.Out, string(file.Name)); err != nil {
-				return err
-			}
-		}
 	}
-	if err := batch.SaveOut(run.to.Checkpoint, results.Dir, results.Names); err != nil {
+	local, checkpoint := &run.to.Local, run.to.Checkpoint
+	arriving := local.ArrivingOut(checkpoint)
+	defer func() { _ = os.Remove(arriving) }()
+	if err := localdirs.PackOut(arriving, results.Dir, results.Names); err != nil {
 		return err
 	}
-	// With its snapshot's time, it gives way to another run's newer checkpoint.
-	return os.Chtimes(filepath.Join(run.to.Checkpoint, localdirs.SavedOutFile), time.Time{}, time.UnixMilli(sound.CreatedUnixMs))
+	// The snapshot's time says which archive is the newest, in whatever order the runs are fetched.
+	if err := os.Chtimes(arriving, time.Time{}, time.UnixMilli(sound.CreatedUnixMs)); err != nil {
+		return err
+	}
+	return local.KeepOut(checkpoint)
 }

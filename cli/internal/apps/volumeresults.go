@@ -29,11 +29,13 @@ type destination struct {
 	WorkDir         string // in which the run was submitted
 	HasBucketOut    bool   // --out is a URL, but an unfinished run's checkpoint needs its copy of /out all the same
 
-	Run             localdirs.Run
-	SentOut         localdirs.Inventory // the unfinished results in Out that the run has started with
-	Local           localdirs.Record
-	CheckpointNames []string `json:",omitempty"` // what release 0.6 has in place of Local
-	Fetched         uint64   // the snapshot that Checkpoint has got; a later run may have changed the directory since
+	Local   localdirs.Record
+	Fetched uint64 // the snapshot that Checkpoint has got; a later run may have changed the directory since
+
+	// Only upgradeRun reads these. Release 0.6 has the first in place of Local, and 0.7 has the others in place of Local.Run.
+	CheckpointNames []string            `json:",omitempty"`
+	Run             localdirs.Run       `json:",omitzero"`
+	SentOut         localdirs.Inventory `json:",omitempty"`
 }
 
 func destinationFile(in *frame.Invocation, name string) string {
@@ -56,12 +58,7 @@ func (d destination) remember(in *frame.Invocation, name string) {
 func recall(in *frame.Invocation, name string) (d destination) {
 	text, _ := os.ReadFile(destinationFile(in, name))
 	_ = json.Unmarshal(text, &d) // another machine may have submitted the run
-	d.Local.CacheDir = in.Deps.CacheDir
 	d.Local.Sent = slices.Clone(d.Local.Checkpoint)
-	if len(d.CheckpointNames) > 0 {
-		d.Local.NoteSent(d.Checkpoint, d.Out, d.CheckpointNames)
-		d.CheckpointNames = nil
-	}
 	return d
 }
 
@@ -94,6 +91,10 @@ func (vs *volumes) putCheckpoint(name string, d *destination, memoryMiB int, end
 	if err := localdirs.CheckComplete(d.Checkpoint); err != nil {
 		return frame.Invalidf("", "--checkpoint %q: %v", d.Checkpoint, err)
 	}
+	archives, err := d.Local.ChooseSavedOut(d.Checkpoint)
+	if err != nil {
+		return frame.Invalidf("", "--checkpoint %q: %v", d.Checkpoint, err)
+	}
 	names, err := batch.CheckpointNames(d.Checkpoint)
 	if err != nil || len(names) == 0 {
 		return frame.Invalid(err)
@@ -102,13 +103,13 @@ func (vs *volumes) putCheckpoint(name string, d *destination, memoryMiB int, end
 	source, release := localdirs.LinkCopy(d.Checkpoint, endTurn)
 	defer release()
 	files := &volume.Copy{Dir: source, Under: bucket.Checkpoint, Skip: batch.IsSavedOut}
-	if _, err := os.Lstat(filepath.Join(source, localdirs.SavedOutFile)); err == nil && d.Run.Out != "" {
+	if len(archives) > 0 {
 		stage, err := os.MkdirTemp("", "joule-checkpoint-")
 		if err != nil {
 			return err
 		}
 		defer func() { _ = os.RemoveAll(stage) }()
-		if err := batch.StageCheckpoint(source, stage); err != nil {
+		if err := localdirs.Stage(source, archives, stage); err != nil {
 			return fmt.Errorf("--checkpoint: %w", err)
 		}
 		files = &volume.Copy{Dir: stage}
@@ -119,7 +120,7 @@ func (vs *volumes) putCheckpoint(name string, d *destination, memoryMiB int, end
 	}
 	sent := pinned{files: s.GetFiles(), bytes: s.GetBytes()}
 	sent.warnOfMemory(vs.in, memoryMiB)
-	d.Local.WarnOfSent(source, d.Run.Out, vs.in.Hint)
+	d.Local.WarnOfSent(source, d.Local.Run.Out, vs.in.Hint)
 	replaced := slices.Concat(d.Local.Checkpoint.Changed(d.Checkpoint), d.Local.OthersFiles(d.Checkpoint, d.Out))
 	if len(replaced) == 0 {
 		return nil

@@ -46,7 +46,6 @@ type afterRun func(hasSucceeded bool) error
 func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool) (afterRun, error) {
 	writesVolumes := o.Mounts.AnySaved()
 	m, d := resultsMount(o)
-	d.Local.CacheDir = in.Deps.CacheDir
 	isInRegion := o.Detach || writesVolumes && d.Checkpoint != ""
 	canBeRescued := serverAnswers && o.MemoryMiB >= volumeMemoryMiB
 	if name, isInside := localdirs.Within(d.Checkpoint, d.Out); isInside && name == "." {
@@ -54,16 +53,18 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 	}
 	endTurn := func() {}
 	if d.Checkpoint != "" {
+		d.Local.Run = identify(in, o)
+		if err := localdirs.ExpectResults(d.Checkpoint, d.Out); err != nil {
+			return nil, frame.Invalidf("", "--checkpoint %q: %v", d.Checkpoint, err)
+		}
+	}
+	if isDir(d.Checkpoint) {
 		var err error
-		endTurn, err = d.shared(in).TakeTurn(in.CLI.Context, in.Hint)
+		endTurn, err = d.takeTurn(in)
 		if err != nil {
 			return nil, err
 		}
 		defer endTurn()
-		d.Run = identify(in, o)
-		if err := d.claimCheckpoint(in, !isInRegion); err != nil {
-			return nil, err
-		}
 	}
 	run := &endedRun{name: cmp.Or(o.Name, "the run"), mount: m, to: d}
 	if m.Path == "" || !isInRegion {
@@ -96,15 +97,11 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 
 // routeDirectly is for an attached run whose client fetches its files from the host.
 func routeDirectly(in *frame.Invocation, o *frame.JobOptions, run *endedRun, canBeRescued bool) afterRun {
-	to := &run.to
-	o.Local = &to.Local
+	o.Local = &run.to.Local
 	if canBeRescued {
 		prepareRescue(in, o, run)
 	}
 	return func(hasSucceeded bool) error {
-		if to.Checkpoint != "" && to.Local.Alloc != "" {
-			to.shared(in).NoteEnd(to.Run, to.Local.Checkpoint, to.Local.Out, hasSucceeded)
-		}
 		wasRescued := run.mustHaveFiles
 		if hasSucceeded && !wasRescued {
 			_ = os.Remove(destinationFile(in, run.mount.Name)) // nothing will read it

@@ -99,7 +99,8 @@ func (inv *Inventory) Replace(dir string, fetched []string) error {
 // changes ignores the files that file managers and killed fetches leave.
 func (inv Inventory) changes(dir string, after time.Time, skip func(name string) bool) (names []string) {
 	noted := inv.byName()
-	_ = filetree.Walk(dir, skip, func(e filetree.Entry) error { // the directory may not exist yet
+	isSkipped := func(name string) bool { return name == StateDir || skip != nil && skip(name) }
+	_ = filetree.Walk(dir, isSkipped, func(e filetree.Entry) error { // the directory may not exist yet
 		n, isNoted := noted[e.Name]
 		isRuns := isNoted && n.matches(e.Info)
 		isIgnored := slices.Contains([]string{".DS_Store", "Thumbs.db", "desktop.ini", IncompleteFile, NewSavedOutFile, ResultsFile}, e.Info.Name()) || !e.Info.Mode().IsRegular()
@@ -143,6 +144,15 @@ func (inv Inventory) newest() (found Inventory) {
 		}
 	}
 	return found
+}
+
+// newerThan returns the files that others lacks, or has only in older versions.
+func (inv Inventory) newerThan(others Inventory) Inventory {
+	newest := map[string]int64{}
+	for _, n := range others {
+		newest[string(n.Name)] = max(newest[string(n.Name)], n.ModTime)
+	}
+	return slices.DeleteFunc(slices.Clone(inv), func(n Noted) bool { return !n.Type.IsRegular() || n.ModTime <= newest[string(n.Name)] })
 }
 
 // Refresh notes some of the entries again.

@@ -47,7 +47,7 @@ func linkAll(root *os.Root, dir string) error {
 		return err
 	}
 	subdirs := map[string]fs.FileInfo{}
-	isArriving := func(name string) bool { return name == NewSavedOutFile }
+	isArriving := func(name string) bool { return name == NewSavedOutFile } // from a client of 0.7
 	err := filetree.Walk(root.Name(), isArriving, func(e filetree.Entry) error {
 		name := path.Join(dir, e.Name)
 		if !e.Info.IsDir() {

@@ -22,7 +22,7 @@ func (r *Record) Contested(checkpoint string) Inventory {
 		return nil
 	}
 	names := TakeInventory(checkpoint, changed).Names()
-	if shared := Share(r.CacheDir, checkpoint); len(shared.files()) > 0 { // otherwise the user has emptied the directory
+	if shared := Share(checkpoint); len(shared.files()) > 0 { // otherwise the user has emptied the directory
 		names = append(names, shared.deleted()...)
 	}
 	return known.Only(names)
@@ -85,7 +85,7 @@ func (r *Record) NoteFetched(checkpoint string, fetched, kept []string) error {
 	before := slices.Clone(r.Checkpoint)
 	r.Checkpoint.Forget(kept)
 	r.Checkpoint.Forget(r.EarlierResults.Names())
-	shared := Share(r.CacheDir, checkpoint)
+	shared := Share(checkpoint)
 	r.Checkpoint.Forget(shared.resultsList().read()) // some may have arrived since the send
 	err := r.Checkpoint.Replace(checkpoint, fetched)
 	r.Sent = r.Sent.Only(append(r.Sent.UnchangedIn(r.Checkpoint), kept...))
@@ -93,6 +93,11 @@ func (r *Record) NoteFetched(checkpoint string, fetched, kept []string) error {
 	r.Checkpoint = append(r.Checkpoint, before.Only(kept)...) // the next fetch must keep them too
 	before.Forget(r.Checkpoint.Names())
 	shared.noteDeleted(before.Names())
+	written := r.written()
+	written.Forget(kept) // others have replaced these
+	if newest := written.newest(); newest != nil {
+		r.Run.Newest = newest
+	}
 	if r.HasOutInside {
 		_ = shared.madeList().write(r.made(shared)) // without the list, more files stay
 	}
@@ -106,21 +111,9 @@ func (r *Record) RemovedOrOverwritten(checkpoint string) (removed, overwritten [
 		return nil, nil
 	}
 	present := TakeInventory(checkpoint, changed)
-	removed = slices.DeleteFunc(changed, filetree.OneOf(append(present.Names(), Share(r.CacheDir, checkpoint).deleted()...)))
+	removed = slices.DeleteFunc(changed, filetree.OneOf(append(present.Names(), Share(checkpoint).deleted()...)))
 	present = slices.DeleteFunc(present, func(n Noted) bool { return n.Type == fs.ModeSymlink }) // another run's save gives a link a new time
 	return removed, present.Names()
-}
-
-// HasOthersCopy reports, for a run without an /out, whether another run has saved its /out in the checkpoint since this run's start,
-// is saving there, or has its only copy there.
-func (r *Record) HasOthersCopy(checkpoint string) bool {
-	shared := Share(r.CacheDir, checkpoint)
-	unlock, err := shared.Lock(false)
-	if err != nil {
-		return true
-	}
-	defer unlock()
-	return shared.currentCopy() != r.SavedOut || shared.HasOthersOnlyCopy(Run{})
 }
 
 // files lists the checkpoint's regular files.
@@ -136,5 +129,5 @@ func (s Shared) noteDeleted(names []string) {
 	const namesMax = 10_000
 	names = append(s.deleted(), names...)
 	names = names[max(0, len(names)-namesMax):]
-	_ = s.deletedList().write(names) // there may be no cache
+	_ = s.deletedList().write(names) // without the list, more files come back
 }

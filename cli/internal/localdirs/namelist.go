@@ -18,32 +18,40 @@ const ResultsFile = ".joule-results"
 type nameList struct{ dir, file string }
 
 func (s Shared) resultsList() nameList { return nameList{s.checkpoint, ResultsFile} }
-func (s Shared) madeList() nameList    { return nameList{s.stateDir, "made"} }
-func (s Shared) deletedList() nameList { return nameList{s.stateDir, "deleted"} }
+func (s Shared) madeList() nameList    { return nameList{s.statePath(""), "made"} }
+func (s Shared) deletedList() nameList { return nameList{s.statePath(""), "deleted"} }
 
 func (l nameList) read() []string {
-	f, err := os.OpenInRoot(l.dir, l.file)
-	if err != nil {
-		return nil
-	}
-	defer func() { _ = f.Close() }()
-	const bytesMax = 256 << 20 // a host may have written it as a result
-	text, _ := io.ReadAll(io.LimitReader(f, bytesMax))
-	return strings.FieldsFunc(string(text), func(r rune) bool { return r == 0 })
+	return strings.FieldsFunc(string(readFile(l.dir, l.file)), func(r rune) bool { return r == 0 })
 }
 
 func (l nameList) write(names []string) error {
 	if slices.Equal(names, l.read()) {
 		return nil
 	}
-	path := filepath.Join(l.dir, l.file)
-	temp, err := os.CreateTemp(l.dir, filetree.StagePrefix) // no run is sent such a file
+	return writeFile(l.dir, l.file, []byte(strings.Join(names, "\x00")))
+}
+
+// readFile returns nil for a file that can't be read. A host may have written the file as a result, or made it a link.
+func readFile(dir, name string) []byte {
+	f, err := os.OpenInRoot(dir, name)
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = f.Close() }()
+	const bytesMax = 256 << 20
+	text, _ := io.ReadAll(io.LimitReader(f, bytesMax))
+	return text
+}
+
+func writeFile(dir, name string, text []byte) error {
+	temp, err := os.CreateTemp(dir, filetree.StagePrefix) // no run is sent such a file
 	if err != nil {
 		return err
 	}
 	_ = temp.Chmod(0o644) // other users may share the checkpoint; not every file system has modes
-	return atomicfile.FillVia(temp, path, func(f *os.File) error {
-		_, err := f.WriteString(strings.Join(names, "\x00"))
+	return atomicfile.FillVia(temp, filepath.Join(dir, name), func(f *os.File) error {
+		_, err := f.Write(text)
 		return err
 	})
 }

@@ -3,6 +3,7 @@
 package localdirs
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,28 +14,39 @@ import (
 )
 
 const (
-	// SavedOutFile is in a local checkpoint's directory, and is the archive of the /out that belongs to the checkpoint.
+	// StateDir is in a local checkpoint, and has what its runs share. It moves with the checkpoint, and all users see it.
+	StateDir = ".joule"
+	// SavedOutFile is where releases 0.6 and 0.7 keep a checkpoint's only saved /out. Later ones make it a link.
 	SavedOutFile = ".joule-out.tar.gz"
-	// NewSavedOutFile waits for its checkpoint to arrive.
+	// NewSavedOutFile is where a new SavedOutFile waits for its checkpoint.
 	NewSavedOutFile = SavedOutFile + ".new"
 )
 
 // IsOwn reports whether an entry of a local checkpoint is Joule's, and so isn't part of /checkpoint.
 func IsOwn(name string) bool {
-	return name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile || name == ResultsFile
+	top, _, _ := strings.Cut(name, "/")
+	return top == StateDir || name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile || name == ResultsFile
+}
+
+// OwnNameWarning explains why a fetch has left out an entry of a task's /checkpoint.
+func OwnNameWarning(name string) string {
+	return fmt.Sprintf("--checkpoint: the task's %.200q wasn't fetched, because Joule keeps its own files under that name", name)
 }
 
 // Record has the inventories of a run's local directories.
 type Record struct {
 	Checkpoint, Out Inventory
+	Run             Run
 	Alloc           string    // the last attempt that an attached client has started
-	SavedOut        CopyID    // the checkpoint's copy of /out when the checkpoint was sent
 	Sent            Inventory `json:"-"` // the checkpoint's entries that the attempt has got, and hasn't changed
-	CacheDir        string    `json:"-"` // has what the runs of a checkpoint share; may be ""
 
 	HasOutInside   bool      // --out is or lies inside the checkpoint
-	isOneDir       bool      // --out is the checkpoint; only for WarnOfSent
 	EarlierResults Inventory // in the checkpoint that was sent; no fetch removes them
+
+	// These are only for WarnOfSent.
+	isOneDir        bool   // --out is the checkpoint
+	hasStartedEmpty bool   // the attempt has got no saved /out
+	otherOut        string // another --out that has a saved /out
 
 	// OnChange stores the record for `joule wait`, in case the client is killed. It may be nil.
 	OnChange func() `json:"-"`
@@ -52,7 +64,6 @@ func (r *Record) NoteSent(checkpoint, out string, names []string) {
 	r.noteEarlierResults(checkpoint, out, names)
 	r.Checkpoint = TakeInventory(checkpoint, names)
 	r.Sent = slices.Clone(r.Checkpoint)
-	r.SavedOut = Shared{checkpoint: checkpoint}.currentCopy()
 }
 
 // WarnOfSent follows the sending of a checkpoint from a directory, and says how the run's start may surprise the user.
@@ -67,7 +78,10 @@ func (r *Record) WarnOfSent(dir, out string, hint func(format string, args ...an
 	hasFiles := own.newest() != nil
 	results, _ := os.ReadDir(out) // it may not exist yet
 	mayHaveResults := len(results) > 0 || bucket.IsURL(out)
-	if mayHaveResults && hasFiles && r.SavedOut == (CopyID{}) {
+	if r.hasStartedEmpty && r.otherOut != "" {
+		hint("/out starts empty, because the checkpoint's unfinished run has another --out (%.200q)", r.otherOut)
+	}
+	if r.hasStartedEmpty && mayHaveResults && hasFiles {
 		hint("the checkpoint has no copy of /out from an unfinished run, so /out starts empty, and new results replace earlier ones with the same name")
 	}
 }

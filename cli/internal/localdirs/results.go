@@ -34,17 +34,22 @@ func ResultsIn(checkpoint, out string, fetched []string) (names []string) {
 	return names
 }
 
-// NoteResults lists a run's results in its checkpoint, which may be "", and in every other checkpoint that contains them.
-func (r *Record) NoteResults(checkpoint, out string, fetched []string) (err error) {
+// NoteResults lists a run's results in its checkpoint, and in every other checkpoint that contains them. The caller has its
+// turn in its own checkpoint, which may be "".
+func NoteResults(checkpoint, out string, fetched []string) (err error) {
 	if len(fetched) == 0 {
 		return nil
 	}
+	own := ""
 	if checkpoint != "" {
-		err = Share(r.CacheDir, checkpoint).addResults(out, fetched)
+		own = realPath(checkpoint)
+		err = Share(checkpoint).addResults(out, fetched)
 	}
 	for dir := realPath(out); err == nil && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if _, statErr := os.Lstat(filepath.Join(dir, ResultsFile)); statErr == nil {
-			err = Share(r.CacheDir, dir).addResults(out, fetched)
+		if _, statErr := os.Lstat(filepath.Join(dir, ResultsFile)); statErr == nil && dir != own {
+			endTurn := Share(dir).TakeTurnSoon()
+			err = Share(dir).addResults(out, fetched)
+			endTurn()
 		}
 	}
 	return err
@@ -70,8 +75,6 @@ func ExpectResults(checkpoint, out string) error {
 
 // addResults also drops the results that the checkpoint no longer has.
 func (s Shared) addResults(out string, fetched []string) error {
-	unlock := s.lockSoon("results.lock")
-	defer unlock()
 	list := s.resultsList()
 	if err := list.write(s.existing(list.read(), ResultsIn(s.checkpoint, out, fetched))); err != nil {
 		return fmt.Errorf("%s wasn't updated, so a later run could delete the results in %s: %w", ResultsFile, s.checkpoint, err)
@@ -81,7 +84,7 @@ func (s Shared) addResults(out string, fetched []string) error {
 
 // noteEarlierResults finds the results among a checkpoint's names. Any entry in out may be one, unless a run has made it in /checkpoint.
 func (r *Record) noteEarlierResults(checkpoint, out string, names []string) {
-	shared := Share(r.CacheDir, checkpoint)
+	shared := Share(checkpoint)
 	_ = shared.addResults("", nil) // forgets removed results
 	results := shared.resultsList().read()
 	outName, hasOutInside := Within(checkpoint, out)

@@ -1,199 +1,159 @@
 package localdirs
 
 import (
-	"encoding/json"
-	"io"
+	"crypto/rand"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
-	"github.com/joulecloud/joule/internal/atomicfile"
+	"github.com/joulecloud/joule/internal/bucket"
 )
 
-// A local checkpoint has one copy of /out, which another run may replace or remove. A run that then resumed with an empty
-// /out would overwrite its earlier results. So unfinished runs leave notes, from which that copy is made again (rule R3).
+// A checkpoint keeps a saved /out for each unfinished run. A run starts with those that were saved for its own --out, and
+// never reads or changes the others. If it started empty instead, it would overwrite its earlier results (rule R3).
 
-// NotesFile is the path of the checkpoint's notes.
-func (s Shared) NotesFile() string { return filepath.Join(s.stateDir, "unfinished.json") }
-
-// Run tells the runs of a checkpoint apart.
+// Run is a run with a local checkpoint. It is stored beside its saved /out.
 type Run struct {
-	Command   string // a hash of its image, arguments, variables and inputs' names
-	Out       string // an absolute path or a URL; "": none
-	Submitted time.Time
-	From      CopyID // the copy of /out that it has started with
-	LastWrite int64  // the time of the newest checkpoint file that it has started with
+	ID      string // is random, and names its files in StateDir
+	Command string // a hash of its image, arguments, variables and inputs' names
+	Out     string // an absolute path or a URL; "": none
+
+	Given        []string  // the IDs of the runs whose /out it has started with
+	Results      Inventory // the files of its /out, as the last fetch has left them in Out
+	Newest       Inventory // the last file that it has written in the checkpoint
+	NewestResult Inventory // the last file that it has written in Out
 }
 
-// CopyID is the end of a copy of /out, where gzip has its checksum and length. It is zero for none.
-type CopyID [8]byte
-
-// currentCopy identifies the checkpoint's copy of /out.
-func (s Shared) currentCopy() (id CopyID) {
-	f, err := os.OpenInRoot(s.checkpoint, SavedOutFile) // a host may have made it a link
-	if err != nil {
-		return id
+// NewRun returns a run that hasn't started.
+func NewRun(command, out string) Run {
+	if out != "" && !bucket.IsURL(out) {
+		out = realPath(out)
 	}
-	_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
-	_, _ = f.Read(id[:])
-	_ = f.Close()
-	return id
+	return Run{ID: rand.Text(), Command: command, Out: out}
 }
 
-// note is an unfinished run.
-type note struct {
-	Run
-	Checkpoint string // an absolute path
-	Fetched    time.Time
-	Newest     Inventory // the newest file of its checkpoint. Once that has changed, another run has taken over
-	Results    Inventory // what was fetched into Out
-	Copy       CopyID    // the last copy that has its /out; zero once a run has removed the checkpoint's copy
-
-	NewestResult Inventory // the last result that it has written
-}
-
-func (s Shared) load() (notes []note) {
-	text, _ := os.ReadFile(s.NotesFile())
-	_ = json.Unmarshal(text, &notes) // usually there are none
-	return notes
-}
-
-func (s Shared) valid(notes []note) []note {
-	return slices.DeleteFunc(notes, func(n note) bool { return len(n.Newest.Changed(s.checkpoint)) > 0 })
-}
-
-func (s Shared) store(notes []note) { s.write(s.valid(notes)) }
-
-func (s Shared) write(notes []note) {
-	text, _ := json.Marshal(notes) // plain fields can't fail
-	_ = atomicfile.Write(s.NotesFile(), text, 0o600)
-}
-
-// NoteEnd follows the last copy of a run's checkpoint and of its results.
-func (s Shared) NoteEnd(run Run, checkpoint, results Inventory, hasSucceeded bool) {
-	checkpoint = slices.Clone(checkpoint)
-	checkpoint.Forget(checkpoint.Changed(s.checkpoint)) // others have replaced these
-	own := note{Run: run, Checkpoint: s.absolute(), Fetched: time.Now(), Copy: s.currentCopy(),
-		Newest: checkpoint.newest(), Results: results, NewestResult: results.newest()}
-	if own.Newest == nil { // results may have replaced all of the checkpoint's files
-		own.Newest = TakeInventory(s.checkpoint, ResultsIn(s.checkpoint, run.Out, results.Names())).newest()
+// ChooseSavedOut returns the archives that an attempt's /out starts with, as names in the checkpoint. The caller has its turn.
+func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) {
+	shared := Share(checkpoint)
+	all := shared.unfinished()
+	if shared.isEmpty() { // the user starts anew, and has overlooked the hidden files
+		return nil, shared.remove(append(all, oldCopy))
 	}
-	hasSaved := own.Newest != nil && own.Copy != CopyID{}
-	if run.Out == "" || !hasSucceeded && !hasSaved {
-		s.noteRemoval()
-		return
+	if r.Run.Out == "" {
+		return nil, nil
 	}
-	hasWritten := own.Newest != nil && own.Newest[0].ModTime > run.LastWrite
-	var notes []note
-	for _, n := range s.load() {
-		hasStartedWithIt := n.Copy == run.From && run.From != CopyID{}
-		isEvaluation := n.Out != run.Out && !hasWritten
-		if hasSucceeded || hasStartedWithIt && !isEvaluation {
-			n.Copy = own.Copy
-		}
-		isEarlierAttempt := n.Command == run.Command && n.Submitted.Equal(run.Submitted)
-		hasFinishedIt := hasSucceeded && hasStartedWithIt && n.Command == run.Command // perhaps with another --out
-		switch {
-		case !isEarlierAttempt && !hasFinishedIt && !hasContinued(run, n):
-			notes = append(notes, n)
-		case !hasWritten && len(n.Newest.Changed(s.checkpoint)) == 0: // its own newest files may be another run's
-			own.Newest, own.NewestResult = n.Newest, n.NewestResult
+	if r.HasSavedOut(checkpoint) { // a later attempt must find exactly what the earlier one has saved (rule R1)
+		r.hasStartedEmpty = false
+		return []string{archiveName(r.Run.ID)}, nil
+	}
+	r.Run.Given, r.Run.Results, r.otherOut = nil, nil, ""
+	own := shared.describe(r.Run)
+	for _, other := range all {
+		if other.hasOutOf(own) {
+			r.Run.Given = append(r.Run.Given, other.ID)
+			r.Run.Results = append(r.Run.Results, other.Results...)
+		} else {
+			r.otherOut = other.Out
 		}
 	}
-	if !hasSucceeded {
-		notes = append(notes, own)
+	if shared.hasOldCopy() {
+		r.Run.Given = append(r.Run.Given, oldCopy.ID)
 	}
-	s.store(notes)
-}
-
-// noteRemoval follows a run that may have removed the copy of /out.
-func (s Shared) noteRemoval() {
-	notes := s.load()
-	if len(notes) == 0 || s.currentCopy() != (CopyID{}) {
-		return
+	for _, id := range r.Run.Given {
+		archives = append(archives, archiveName(id))
 	}
-	for i := range notes {
-		notes[i].Copy = CopyID{}
-	}
-	s.store(notes)
+	r.hasStartedEmpty = len(archives) == 0
+	return archives, nil
 }
 
-// hasContinued tells a run that has gone on with an unfinished one's work from a run that has only carried its files.
-func hasContinued(run Run, n note) bool {
-	if n.Out != run.Out || n.Fetched.After(run.Submitted) {
-		return false
-	}
-	isInBucket := !filepath.IsAbs(n.Out) // runs don't share such an --out
-	return n.Command == run.Command || isInBucket || len(n.NewestResult.Changed(n.Out)) > 0
+// HasSavedOut reports whether the checkpoint has this run's /out.
+func (r *Record) HasSavedOut(checkpoint string) bool {
+	_, err := os.Lstat(filepath.Join(checkpoint, archiveName(r.Run.ID)))
+	return err == nil
 }
 
-// CanReplaceSavedOut reports false if the checkpoint has a copy of /out without a note, as after its client was killed.
-func (s Shared) CanReplaceSavedOut() bool {
-	current := s.currentCopy()
-	return current == CopyID{} || slices.ContainsFunc(s.load(), func(n note) bool { return n.Copy == current })
+// ArrivingOut returns the path at which a new archive of the run's /out waits for its checkpoint.
+func (r *Record) ArrivingOut(checkpoint string) string {
+	shared := Share(checkpoint)
+	shared.makeStateDir()
+	return shared.arrivingPath(r.Run.ID)
 }
 
-func (s Shared) attachedFile() string { return filepath.Join(s.stateDir, "attached.json") }
-
-// NoteAttached notes the run that saves the next copies of /out, in case its client is killed.
-func (s Shared) NoteAttached(run Run) {
-	text, _ := json.Marshal(run) // plain fields can't fail
-	_ = atomicfile.Write(s.attachedFile(), text, 0o600)
-}
-
-// HasOthersOnlyCopy reports whether the copy of /out has no note, and belongs to a run with another command and --out.
-func (s Shared) HasOthersOnlyCopy(run Run) bool {
-	var owner Run
-	text, _ := os.ReadFile(s.attachedFile())
-	err := json.Unmarshal(text, &owner)
-	return err == nil && owner.Out != run.Out && owner.Command != run.Command && !s.CanReplaceSavedOut()
-}
-
-// HasOwnCopy reports whether the copy of /out is still the one from which a run has resumed its own results.
-func (s Shared) HasOwnCopy(run Run) bool {
-	isResumed := func(n note) bool { return n.Out == run.Out && n.Copy == run.From }
-	return run.From != CopyID{} && run.From == s.currentCopy() && slices.ContainsFunc(s.load(), isResumed)
-}
-
-// ResultsToResume returns the names that unfinished runs have left in a new run's --out, and whether the checkpoint's
-// copy of /out must be made again for them. A copy that the user has removed isn't made again.
-func (s Shared) ResultsToResume(run Run) (names []string, isLacking bool) {
-	current := s.currentCopy()
-	for _, n := range s.valid(s.load()) {
-		if n.Out == run.Out {
-			names = append(names, n.Results.Names()...)
-			wasRemovedByRun := n.Copy == CopyID{}
-			wasReplaced := current != CopyID{} && current != n.Copy
-			isLacking = isLacking || wasRemovedByRun || wasReplaced
+// KeepOut makes the archive at ArrivingOut the run's saved /out. The caller has its turn.
+func (r *Record) KeepOut(checkpoint string) error {
+	shared := Share(checkpoint)
+	continued := r.continued(shared)
+	for _, earlier := range continued { // a resumed run may fail again before it writes
+		if r.Run.Newest == nil {
+			r.Run.Newest = earlier.Newest
+		}
+		if r.Run.NewestResult == nil {
+			r.Run.NewestResult = earlier.NewestResult
 		}
 	}
-	return names, isLacking && s.CanReplaceSavedOut()
+	// The new archive comes first. After a crash in between, the checkpoint has both archives instead of none.
+	if err := shared.add(r.Run); err != nil {
+		return err
+	}
+	return shared.remove(continued)
 }
 
-// NoteStart completes a new run. It returns the local results that the checkpoint's copy of /out may give the run.
-func (s Shared) NoteStart(run *Run) Inventory {
-	run.From = s.currentCopy()
-	if newest := TakeInventory(s.checkpoint, s.files()).newest(); newest != nil {
-		run.LastWrite = newest[0].ModTime
+// DropOut follows a run's success, so that no other run starts with its /out (rule B4). The caller has its turn.
+func (r *Record) DropOut(checkpoint string) error {
+	if r.Run.Out == "" {
+		return nil
 	}
-	var names []string
-	for _, n := range s.load() {
-		if n.Out == run.Out {
-			names = append(names, n.Results.Names()...)
-		}
-	}
-	slices.Sort(names)
-	return TakeInventory(run.Out, slices.Compact(names))
+	shared := Share(checkpoint)
+	return shared.remove(append(r.continued(shared), savedRun{Run: r.Run}))
 }
 
-// NoteRebuilt notes that the checkpoint's copy of /out was made of a run's ResultsToResume.
-func (s Shared) NoteRebuilt(run Run) {
-	notes := s.load()
-	for i, n := range notes {
-		if n.Out == run.Out {
-			notes[i].Copy = s.currentCopy()
+// continued returns the unfinished runs whose work this run has gone on with, so that its own /out replaces theirs.
+// A sweep's runs may share one --out. They only carry each other's files, and the success of one must not finish another.
+func (r *Record) continued(shared Shared) (runs []savedRun) {
+	for _, earlier := range shared.unfinished() {
+		if slices.Contains(r.Run.Given, earlier.ID) && r.Run.continues(earlier.Run, shared.checkpoint) {
+			runs = append(runs, earlier)
 		}
 	}
-	s.store(notes)
+	// The old copy's --out is unknown. It is outdated with its checkpoint, which an evaluation doesn't change.
+	if slices.Contains(r.Run.Given, oldCopy.ID) && r.Run.Newest != nil {
+		runs = append(runs, oldCopy)
+	}
+	return runs
+}
+
+// continues reports whether a run has an earlier run's command, or has replaced the last file that the earlier run wrote.
+func (run Run) continues(earlier Run, checkpoint string) bool {
+	hasNoWork := earlier.Newest == nil && earlier.NewestResult == nil
+	if run.Command == earlier.Command || hasNoWork || bucket.IsURL(run.Out) { // runs don't share an --out in a bucket
+		return true
+	}
+	result := TakeInventory(run.Out, earlier.NewestResult.Names())
+	return len(earlier.Newest.Changed(checkpoint)) > 0 || len(result.newerThan(earlier.NewestResult)) > 0
+}
+
+// NoteOut follows a fetch into the run's --out that has left the kept files alone.
+func (r *Record) NoteOut(fetched, kept []string) {
+	results := TakeInventory(r.Run.Out, fetched)
+	if newest := results.newerThan(r.Run.Results).newest(); newest != nil {
+		r.Run.NewestResult = newest
+	}
+	// A kept file stays listed in its outdated version, so that the next fetch keeps it too.
+	r.Run.Results = append(results, r.Run.Results.Only(kept)...)
+}
+
+// UpdateSavedRun stores what NoteOut has learnt, for a run that has saved its /out before. The caller has its turn.
+func (r *Record) UpdateSavedRun(checkpoint string) error {
+	if !r.HasSavedOut(checkpoint) {
+		return nil
+	}
+	shared := Share(checkpoint)
+	return errors.Join(shared.write(r.Run), shared.remove(r.continued(shared)))
+}
+
+// NewerResults returns the results that others have changed in --out, and that are newer than the run's version in stage.
+func (r *Record) NewerResults(stage string) []string {
+	returned := TakeInventory(stage, r.Run.Results.Changed(r.Run.Out))
+	return TakeInventory(r.Run.Out, returned.Names()).newerThan(returned).Names()
 }

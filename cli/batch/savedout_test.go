@@ -1,0 +1,163 @@
+package batch
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/joulecloud/joule/cli/internal/localdirs"
+	"github.com/joulecloud/joule/driver/batchinit"
+	"github.com/joulecloud/joule/internal/testkit"
+)
+
+// attachedRun is a command with a shared checkpoint and an --out, and its task.
+type attachedRun struct {
+	*attempt
+	task, local *sharedDir
+}
+
+func (s *sharedDir) run(command, out string) attachedRun {
+	a, task := s.attach(out, func() {})
+	a.local.Run.Command = command
+	testkit.NoError(s, a.spec.prepareDirs(), a.start(s.Context()))
+	return attachedRun{a, task, s}
+}
+
+// save edits the task's root, and stores /checkpoint and /out as the client does with the init's answer.
+func (r attachedRun) save(edits string) {
+	r.task.now = r.local.now
+	r.task.edit(r.task.dir, edits)
+	r.local.now = r.task.now
+	arriving := r.attempt.local.ArrivingOut(r.local.dir)
+	testkit.NoError(r.local, localdirs.WriteArchive(arriving, packing(r.task.dir+"/out", nil)))
+	testkit.Must(r.storeCheckpoint(packing(r.task.dir+"/checkpoint", nil), true))
+}
+
+func (r attachedRun) fail(edits string) {
+	r.save(edits)
+	testkit.Must(r.fetchOut(r.local.Context()))
+}
+
+func (r attachedRun) succeed(edits string) {
+	r.fail(edits)
+	testkit.NoError(r.local, r.dropSavedOut())
+}
+
+func (r attachedRun) hasOut(want string) {
+	r.local.Helper()
+	testkit.NoError(r.local, os.MkdirAll(r.task.dir+"/out", 0o755))
+	(&sharedDir{T: r.local.T, dir: r.task.dir + "/out"}).has(want)
+}
+
+func TestR3_EvaluationsBesideATrainingHaveTheirOwnOut(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	s.run("train", results).save("checkpoint/w=1 out/log=1") // its client is then killed
+	var evaluations []attachedRun
+	for range 3 {
+		evaluations = append(evaluations, s.run("evaluate", t.TempDir()))
+	}
+	for _, evaluation := range evaluations {
+		evaluation.succeed("out/score=9")
+		(&sharedDir{T: t, dir: evaluation.spec.Out}).has("score=9")
+	}
+	resumed := s.run("train", results)
+	resumed.hasOut("log=1")
+	resumed.succeed("checkpoint/w=2 out/log=12")
+	s.run("train", results).hasOut("")
+	s.has("w=2")
+}
+
+func TestR3_AttachedRunsWithOneOutKeepEachOthersResults(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), newSharedDir(t, "")
+	a, b := s.run("a", results.dir), s.run("b", results.dir)
+	a.fail("checkpoint/a=1 out/a=1")
+	b.fail("checkpoint/b=1 out/b=1")
+
+	s.run("b", results.dir).fail("checkpoint/b=2 out/b=12") // it carries a's log
+	a = s.run("a, fixed", results.dir)
+	a.hasOut("a=1 b=12")
+	a.succeed("checkpoint/a=2 out/a=12")
+
+	b = s.run("b", results.dir)
+	b.succeed("checkpoint/b=3 out/b=123")
+	results.has("a=12 b=123")
+	if !strings.Contains(b.lastStatus, `newer than the run's (1, such as "a")`) {
+		t.Errorf("it says %q", b.lastStatus)
+	}
+	s.run("c", results.dir).hasOut("")
+}
+
+func TestR1_ALaterAttemptGetsOnlyItsOwnOut(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), t.TempDir()
+	a, b := s.run("a", results), s.run("b", results)
+	a.save("checkpoint/a=1 out/a=1")
+	b.save("checkpoint/b=1 out/b=1")
+	a.task.edit(a.task.dir, "checkpoint out")
+	testkit.NoError(t, a.start(t.Context()))
+	a.hasOut("a=1")
+}
+
+func TestR1_ASoundResultReplacesOneThatWasTornAfterTheLastSave(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), newSharedDir(t, "")
+	killed := s.run("train", results.dir)
+	killed.save("checkpoint/w=1 out/best=sound")
+	killed.task.edit(killed.task.dir, "out/best=torn")
+	testkit.Must(killed.fetchOut(t.Context()))
+	s.run("train", results.dir).succeed("checkpoint/w=2")
+	results.has("best=sound")
+}
+
+func TestB4_AFixedCommandFinishesTheRunThatItContinues(t *testing.T) {
+	for name, c := range map[string]struct{ first, second, want string }{
+		"it overwrites the checkpoint": {"checkpoint/w=1 out/1=a", "checkpoint/w=2 out/2=b", ""},
+		"it prunes the checkpoint":     {"checkpoint/1=a out/1=a", "checkpoint/1 checkpoint/2=b out/2=b", ""},
+		"it appends to the log":        {"checkpoint/1=a out/log=1", "checkpoint/2=b out/log=12", ""},
+		"it has files of its own":      {"checkpoint/1=a out/1=a", "checkpoint/2=b out/2=b", "1=a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, results := newSharedDir(t, "base=0"), t.TempDir()
+			s.run("first", results).fail(c.first)
+			s.run("typo", results).fail("")
+			s.run("second", results).succeed(c.second)
+			s.run("third", results).hasOut(c.want)
+		})
+	}
+}
+
+func TestB4_AnEmptiedCheckpointHasNoOut(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	s.run("train", results).fail("checkpoint/w=1 out/log=1")
+	s.edit(s.dir, "w") // as `rm DIR/*` does
+	s.run("prepare", t.TempDir()).succeed("checkpoint/w=0 out/done=1")
+	s.run("train", results).hasOut("")
+}
+
+func TestR3_ARunFetchesItsOutAgainIfItIsRemoved(t *testing.T) {
+	s := newSharedDir(t, "w=0")
+	r := s.run("train", t.TempDir())
+	r.save("checkpoint/w=1 out/log=1")
+	for _, edit := range []string{"", localdirs.StateDir} {
+		if edit != "" {
+			s.edit(s.dir, edit)
+		}
+		a := s.withoutHost(r.attempt.local)
+		a.saved = batchinit.Copy{Checkpoint: "current", Slot: batchinit.SlotA}
+		_, _, err := a.saveCheckpoint(t.Context(), batchinit.SaveRequest{})
+		if claimsCopy := a.saved.Slot != ""; err == nil || claimsCopy != (edit == "") {
+			t.Errorf("after the edit %q, got %v, and it claims %+v", edit, err, a.saved)
+		}
+	}
+}
+
+func TestR6_AHostCannotWriteAnotherRunsOut(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	train := s.run("train", results)
+	train.save("checkpoint/w=1 out/log=1")
+	hostile := s.run("evaluate", t.TempDir())
+	hostile.task.has("checkpoint checkpoint/w=1")
+	hostile.succeed("out/score=1 checkpoint/.joule-out.tar.gz=forged checkpoint/.joule/" + train.attempt.local.Run.ID + ".tar.gz=forged")
+	if !strings.Contains(hostile.lastStatus, `the task's ".joule" wasn't fetched`) {
+		t.Errorf("it says %q", hostile.lastStatus)
+	}
+	s.run("train", results).hasOut("log=1")
+}

@@ -1,0 +1,98 @@
+package localdirs
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// oldNote is what release 0.7 has noted of an unfinished run, in the cache directory.
+type oldNote struct {
+	Run
+	Copy copyID // the last SavedOutFile that had its /out; zero once another run had removed that file
+}
+
+// copyID is the end of an archive, where gzip has its checksum and length. It is zero for none.
+type copyID [8]byte
+
+// AdoptNotes moves what release 0.7 has noted of a checkpoint from the cache directory to StateDir. The caller has its turn.
+func (s Shared) AdoptNotes(cacheDir string) error {
+	dir := filepath.Join(cacheDir, "checkpoints", fmt.Sprintf("%.16x", sha256.Sum256([]byte(realPath(s.checkpoint)))))
+	if _, err := os.Stat(dir); err != nil || cacheDir == "" {
+		return nil
+	}
+	current := s.oldCopyID()
+	var notes []oldNote
+	_ = json.Unmarshal(readFile(dir, "unfinished.json"), &notes) // usually there are none
+	hasCurrent := func(n oldNote) bool { return n.Copy == current && current != copyID{} }
+	killed := oldNote{Copy: current} // a killed client has left no note, but had named its run before
+	if !slices.ContainsFunc(notes, hasCurrent) && json.Unmarshal(readFile(dir, "attached.json"), &killed.Run) == nil {
+		notes = append(notes, killed)
+	}
+	for i, note := range notes {
+		note.ID = fmt.Sprintf("%x-%d", current, i) // the same again, if this is interrupted
+		if err := s.adopt(note, current); err != nil {
+			return fmt.Errorf("keep the /out of an unfinished run of release 0.7: %w", err)
+		}
+	}
+	for _, list := range []nameList{s.madeList(), s.deletedList()} {
+		if names := (nameList{dir, list.file}).read(); len(names) > 0 {
+			_ = list.write(names) // without the list, more files stay
+		}
+	}
+	// The notes go first. Without their copy, a second adoption would take them for reset by the user.
+	err := os.RemoveAll(dir)
+	if slices.ContainsFunc(notes, hasCurrent) {
+		return errors.Join(err, s.remove([]savedRun{oldCopy}))
+	}
+	return errors.Join(err, s.remove(nil))
+}
+
+// adopt gives a noted run the /out that release 0.7 would have resumed it with.
+func (s Shared) adopt(note oldNote, current copyID) error {
+	isContinued := len(note.Newest.Changed(s.checkpoint)) > 0
+	wasRemovedByUser := current == copyID{} && note.Copy != copyID{}
+	results := TakeInventory(note.Out, note.Results.Names()).Names()
+	var err error
+	switch {
+	case note.Copy == current && current != copyID{}:
+		err = s.copyOldCopy(s.arrivingPath(note.ID))
+	case isContinued || wasRemovedByUser || len(results) == 0:
+		return nil
+	default:
+		err = PackOut(s.arrivingPath(note.ID), note.Out, results)
+	}
+	if err != nil {
+		return err
+	}
+	if filepath.IsAbs(note.Out) {
+		note.Out = realPath(note.Out)
+	}
+	return s.add(note.Run)
+}
+
+func (s Shared) copyOldCopy(to string) error {
+	f, err := os.OpenInRoot(s.checkpoint, SavedOutFile)
+	if err != nil {
+		return err
+	}
+	return errors.Join(WriteArchive(to, f), f.Close())
+}
+
+func (s Shared) oldCopyID() (id copyID) {
+	f, err := os.OpenInRoot(s.checkpoint, SavedOutFile)
+	if err != nil {
+		return id
+	}
+	defer func() { _ = f.Close() }()
+	if s.hasOldCopy() {
+		_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
+		_, _ = f.Read(id[:])
+	}
+	return id
+}
