@@ -101,6 +101,7 @@ func TestDashboardTour(t *testing.T) {
 	needChromium(t)
 	needAxe(t)
 	t.Run("runs", tourOfRuns)
+	t.Run("gpus", tourOfGPUs)
 	f := clusterWithHistory(t)
 	r := &tour{f: f, tab: newTab(startChromium(t, filepath.Join(f.dir, "s1.pem")), t, f.cluster.SettlementURL())}
 	r.asCustomer()
@@ -109,10 +110,8 @@ func TestDashboardTour(t *testing.T) {
 	r.whileTheServerIsAway()
 }
 
-func clusterWithHistory(t *testing.T) *fixture {
-	f := ownFixture(t)
-	cfg := devcluster.Config{GatewayDomain: "run.example.com", GatewayTCP: true, ServerExtra: `add_money_url = "https://pay.example.com/?for={customer}"` + "\n"}
-	var keys []ed25519.PrivateKey
+// sampleHosts makes the keys of the sample history's hosts.
+func sampleHosts(t *testing.T, f *fixture) (hosts []devcluster.HostSpec, keys []ed25519.PrivateKey) {
 	for _, h := range sampledata.Hosts {
 		dir := filepath.Join(f.dir, h.Name, "hostd")
 		succeed(t, os.Mkdir(filepath.Dir(dir), 0o755))
@@ -120,8 +119,16 @@ func clusterWithHistory(t *testing.T) *fixture {
 		succeed(t, err)
 		key, err := hostd.ReadKey(dir)
 		succeed(t, err)
-		keys, cfg.Hosts = append(keys, key), append(cfg.Hosts, devcluster.HostSpec{Name: h.Name, Supplier: h.Supplier, Class: "crowd", Enrolled: true})
+		keys = append(keys, key)
+		hosts = append(hosts, devcluster.HostSpec{Name: h.Name, Supplier: h.Supplier, Class: "crowd", Enrolled: true})
 	}
+	return hosts, keys
+}
+
+func clusterWithHistory(t *testing.T) *fixture {
+	f := ownFixture(t)
+	hosts, keys := sampleHosts(t, f)
+	cfg := devcluster.Config{Hosts: hosts, GatewayDomain: "run.example.com", GatewayTCP: true, ServerExtra: `add_money_url = "https://pay.example.com/?for={customer}"` + "\n"}
 	succeed(t, sampledata.Write(t.Context(), filepath.Join(f.dir, "s1", "data"), "s1", keys))
 	f.startCluster(t, cfg)
 	_, err := f.cluster.NomadAPI.Namespaces().Register(&api.Namespace{Name: "acme"}, nil)

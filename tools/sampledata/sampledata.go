@@ -26,6 +26,8 @@ const HostileJob = `=1+1,"</title><img/src=x/onerror=alert(1)>&csv=excel#../a-ve
 const (
 	unit = 1_000_000_000 // a dollar or a JOULE
 	cent = unit / 100
+
+	usualDays = 35
 )
 
 // Host is one of the history's hosts.
@@ -45,12 +47,23 @@ var jobs = []struct {
 
 // Write fills the data directory of a lone server of this name. keys has a key for each of Hosts.
 func Write(ctx context.Context, dataDir, server string, keys []ed25519.PrivateKey) error {
-	return WriteDays(ctx, 35, dataDir, server, keys)
+	return WriteDays(ctx, usualDays, dataDir, server, keys)
 }
 
 // WriteDays is Write for a history of another length.
 func WriteDays(ctx context.Context, days int, dataDir, server string, keys []ed25519.PrivateKey) error {
-	w := &writer{ctx: ctx, keys: keys, random: rand.New(rand.NewPCG(1, 1))}
+	w := &writer{ctx: ctx, keys: keys}
+	return w.write(days, dataDir, server)
+}
+
+// WriteWithGPUs is Write for hosts that charge for GPUs alone. Each task has one.
+func WriteWithGPUs(ctx context.Context, dataDir, server string, keys []ed25519.PrivateKey) error {
+	w := &writer{ctx: ctx, keys: keys, gpus: 1}
+	return w.write(usualDays, dataDir, server)
+}
+
+func (w *writer) write(days int, dataDir, server string) error {
+	w.random = rand.New(rand.NewPCG(1, 1))
 	today := time.Now().UTC().Truncate(24 * time.Hour)
 	w.setClock(today.AddDate(0, 0, -days))
 	raft := raftstore.Default()
@@ -60,7 +73,7 @@ func WriteDays(ctx context.Context, days int, dataDir, server string, keys []ed2
 	if w.err != nil {
 		return w.err
 	}
-	w.err = w.node.WaitLeader(ctx)
+	w.err = w.node.WaitLeader(w.ctx)
 	w.openForBusiness()
 	for day := range days {
 		w.runDay(today.AddDate(0, 0, day-days), 0.55+0.45*float64(day)/float64(days))
@@ -80,6 +93,7 @@ type writer struct {
 	ctx      context.Context
 	node     *node.Node
 	keys     []ed25519.PrivateKey
+	gpus     uint32 // of each task
 	random   *rand.Rand
 	clock    atomic.Int64 // Unix ms
 	commands int
@@ -125,8 +139,12 @@ func (w *writer) openForBusiness() {
 		w.submit(&ledger.CreateSupplier{Name: name}, &ledger.BuyStake{Supplier: name, Paid: 100 * unit, Ref: fmt.Sprint("wire-", 4201+i)})
 	}
 	for i, h := range Hosts {
+		prices := ledger.Prices{Base: h.cents * cent, CPU: h.cents * cent / 10}
+		if w.gpus > 0 {
+			prices = ledger.Prices{GPU: h.cents * cent}
+		}
 		w.submit(&ledger.EnrollHost{Name: h.Name, Supplier: h.Supplier, Class: ledger.ClassCrowd, PublicKey: [32]byte(w.keys[i].Public().(ed25519.PublicKey))},
-			&ledger.SetOffer{Host: h.Name, Prices: ledger.Prices{Base: h.cents * cent, CPU: h.cents * cent / 10}, StandbyPercent: 30})
+			&ledger.SetOffer{Host: h.Name, Prices: prices, StandbyPercent: 30})
 	}
 }
 
@@ -138,7 +156,7 @@ func (w *writer) movePayments() {
 
 func (w *writer) openLease(customer, job string, host int) ledger.LeaseID {
 	return ledger.LeaseID(w.submit(&ledger.OpenLease{Host: Hosts[host].Name, Namespace: customer, Job: job, Group: "main", Task: "main", Invocation: "1",
-		Alloc: fmt.Sprintf("%08x-0000-4000-8000-%012x", w.random.Uint32(), w.commands), Resources: ledger.Resources{MilliCores: 2000, MemoryMiB: 512}}))
+		Alloc: fmt.Sprintf("%08x-0000-4000-8000-%012x", w.random.Uint32(), w.commands), Resources: ledger.Resources{MilliCores: 2000, MemoryMiB: 512, GPUs: w.gpus}}))
 }
 
 // runDay starts every job at midnight, and ends it after at most this share of its hours.
@@ -157,6 +175,7 @@ func (w *writer) runDay(midnight time.Time, share float64) {
 	for _, r := range runs {
 		w.setClock(midnight.Add(time.Minute + time.Duration(r.ms)*time.Millisecond))
 		record := ledger.Record{Lease: r.lease, Seq: 1, Epoch: 1, Known: ledger.KnownAll, Final: true, Active: ledger.Totals{WallMs: r.ms, CPUMs: r.ms * 3 / 4}}
+		record.Active.GPUMs = r.ms * uint64(w.gpus)
 		record.Hash = wire.HashRecord(wire.AppendRecord(nil, &record))
 		b := &ledger.UsageBatch{Host: ledger.HostID(r.host + 1), Boot: [16]byte{1}, Records: []ledger.Record{record}}
 		b.Signature = [64]byte(ed25519.Sign(w.keys[r.host], wire.BatchSigningBytes(wire.AppendBatch(nil, b.Host, b.Boot, b.Records))))
