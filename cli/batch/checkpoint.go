@@ -53,7 +53,7 @@ func (a *attempt) sendSavedOut(ctx context.Context, checkpoint string, archives 
 	if len(archives) == 0 {
 		return nil
 	}
-	if len(archives) == 1 {
+	if len(archives) == 1 && !a.local.MayHaveNewerResults() {
 		return retry(ctx, func() error {
 			archive, err := os.OpenInRoot(checkpoint, archives[0]) // a host may have made it a link
 			if err != nil {
@@ -68,7 +68,7 @@ func (a *attempt) sendSavedOut(ctx context.Context, checkpoint string, archives 
 		return err
 	}
 	defer func() { _ = os.RemoveAll(merged) }()
-	if err := localdirs.UnpackOut(checkpoint, archives, merged); err != nil {
+	if err := a.local.UnpackOut(checkpoint, archives, merged); err != nil {
 		return err
 	}
 	return retry(ctx, func() error { return a.send(ctx, dir{name: bucket.Out, local: merged}) })

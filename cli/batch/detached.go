@@ -35,7 +35,7 @@ func CheckpointNames(dir string) (names []string, _ error) {
 // StageCheckpoint copies a local checkpoint to stage/checkpoint, and its newest /out to stage/out. If it has no copy of /out,
 // the error is fs.ErrNotExist.
 func StageCheckpoint(dir, stage string) error {
-	return localdirs.Stage(dir, []string{localdirs.SavedOutFile}, stage)
+	return new(localdirs.Record).Stage(dir, []string{localdirs.SavedOutFile}, stage)
 }
 
 // PruneCheckpoint removes the previous checkpoint's entries that the current one lacks, and its copy of /out.

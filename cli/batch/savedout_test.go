@@ -76,15 +76,65 @@ func TestR3_AttachedRunsWithOneOutKeepEachOthersResults(t *testing.T) {
 	s.run("b", results.dir).fail("checkpoint/b=2 out/b=12") // it carries a's log
 	a = s.run("a, fixed", results.dir)
 	a.hasOut("a=1 b=12")
-	a.succeed("checkpoint/a=2 out/a=12")
-
 	b = s.run("b", results.dir)
+	a.succeed("checkpoint/a=2 out/a=12")
 	b.succeed("checkpoint/b=3 out/b=123")
 	results.has("a=12 b=123")
 	if !strings.Contains(b.lastStatus, `newer than the run's (1, such as "a")`) {
 		t.Errorf("it says %q", b.lastStatus)
 	}
 	s.run("c", results.dir).hasOut("")
+}
+
+func TestR3_ARunThatSucceedsCostsAnUnfinishedRunNoResults(t *testing.T) {
+	for name, c := range map[string]struct {
+		isKilled           bool
+		first, other, want string
+	}{
+		"both write latest":    {false, "checkpoint/a=1 out/a=1 checkpoint/latest=a", "checkpoint/b=1 out/b=1 checkpoint/latest=b", "a=1"},
+		"both write a summary": {false, "checkpoint/a=1 out/a=1 out/summary=a", "checkpoint/b=1 out/summary=ab", "a=1 summary=ab"},
+		"in a directory":       {false, "checkpoint/a=1 out/d/a=1 out/d/summary=a", "checkpoint/b=1 out/d/summary=ab", "d d/a=1 d/summary=ab"},
+		"the client is killed": {true, "checkpoint/a=1 out/summary=a", "checkpoint/b=1 out/summary=ab", "summary=ab"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, results := newSharedDir(t, "base=0"), t.TempDir()
+			if first := s.run("a", results); c.isKilled {
+				first.save(c.first)
+			} else {
+				first.fail(c.first)
+			}
+			s.run("b", results).succeed(c.other)
+			s.run("a, fixed", results).hasOut(c.want)
+		})
+	}
+}
+
+func TestR3_ARunThatFailsAgainKeepsTheWorkOfItsFirstTry(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), t.TempDir()
+	s.run("a", results).fail("checkpoint/a=1 out/a=1")
+	s.run("a", results).fail("checkpoint/latest=a out/status=a")
+	s.run("b", results).succeed("checkpoint/latest=b out/status=b")
+	s.run("a", results).hasOut("a=1 status=b")
+}
+
+func TestR6_AHostGetsNoLocalFileThroughALinkInOut(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), newSharedDir(t, "")
+	s.run("a", results.dir).fail("checkpoint/a=1 out/d/key=guess")
+	results.now = s.now
+	results.edit(results.dir, "private/key=secret d>private")
+	s.run("a", results.dir).hasOut("d d/key=guess")
+}
+
+func TestR3_OnlyAGroupThatSharesACheckpointCanReadItsOut(t *testing.T) {
+	for stateMode, want := range map[os.FileMode]os.FileMode{0o755: 0o600, 0o775: 0o640} {
+		s := newSharedDir(t, "w=0")
+		r := s.run("train", t.TempDir())
+		testkit.NoError(t, os.Chmod(s.dir+"/"+localdirs.StateDir, stateMode))
+		r.fail("checkpoint/w=1 out/log=1")
+		if got := testkit.Must(os.Stat(s.dir + "/" + localdirs.SavedOutFile)).Mode(); got != want {
+			t.Errorf("in a directory with the mode %v, got %v, want %v", stateMode, got, want)
+		}
+	}
 }
 
 func TestR1_ALaterAttemptGetsOnlyItsOwnOut(t *testing.T) {
@@ -95,6 +145,17 @@ func TestR1_ALaterAttemptGetsOnlyItsOwnOut(t *testing.T) {
 	a.task.edit(a.task.dir, "checkpoint out")
 	testkit.NoError(t, a.start(t.Context()))
 	a.hasOut("a=1")
+}
+
+func TestR1_ALaterAttemptGetsNoNewerResultOfAnotherRun(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), t.TempDir()
+	s.run("a", results).fail("checkpoint/a=1 out/a=1 out/summary=a")
+	a := s.run("a", results)
+	a.save("checkpoint/a=2")
+	s.run("b", results).succeed("checkpoint/b=1 out/summary=ab")
+	a.task.edit(a.task.dir, "checkpoint out")
+	testkit.NoError(t, a.start(t.Context()))
+	a.hasOut("a=1 summary=a")
 }
 
 func TestR1_ASoundResultReplacesOneThatWasTornAfterTheLastSave(t *testing.T) {

@@ -80,6 +80,15 @@ func TestR3_ACopyOfRelease07ThatTheUserHasRemovedStaysAway(t *testing.T) {
 	s.startsWith("a", "")
 }
 
+func TestB4_Release07FinishesARunOfALaterRelease(t *testing.T) {
+	s := newSweep(t)
+	s.submit("a")
+	s.waitFor("A")
+	testkit.NoError(t, os.Remove("state/.joule-out.tar.gz"))
+	s.writeOldCache("unfinished.json", []object{})
+	s.startsWith("a", "")
+}
+
 func TestR3_ACopyWithoutNotesLastsUntilARunChangesItsCheckpoint(t *testing.T) {
 	s := newSweep(t)
 	s.submit("first")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -53,7 +54,7 @@ func (s *sweep) submit(runs ...string) string {
 	for _, run := range runs {
 		exit, said := s.joule("run --checkpoint state "+s.out+" alpine "+run, func(o command.JobOptions) {
 			s.given = s.TempDir()
-			testkit.NoError(s, localdirs.UnpackOut("state", testkit.Must(o.Local.ChooseSavedOut("state")), s.given))
+			testkit.NoError(s, o.Local.UnpackOut("state", testkit.Must(o.Local.ChooseSavedOut("state")), s.given))
 			names, _ := batch.CheckpointNames("state") // it may not exist yet
 			o.Local.NoteSent("state", o.Out, names)
 			o.Local.Store()
@@ -278,15 +279,49 @@ func TestR6_AResultThatARunHasOnlyCarriedReplacesNoNewerOne(t *testing.T) {
 	if got := testkit.Must(os.ReadFile("results/b")); string(got) != "x" {
 		t.Errorf("the result has %q", got)
 	}
+	testkit.NoError(t, os.Rename("results/b", "aside")) // otherwise b would start with this newer file
 	s.submit("b")
 	if got := testkit.Must(os.Stat(s.given + "/b")).ModTime().Unix(); got != 200 {
 		t.Errorf("b resumes with its result of second %d", got)
 	}
+	testkit.NoError(t, os.Rename("aside", "results/b"))
 	s.submit("c")
 	s.wait("c", fileFrom(300, "checkpoint/c"), fileFrom(100, "out/b"))
 	if got := testkit.Must(os.ReadFile("results/b")); string(got) != "x" {
 		t.Errorf("after c's second run, the result has %q", got)
 	}
+}
+
+func TestR3_ADetachedRunStartsWithTheNewestVersionOfAResult(t *testing.T) {
+	s := newSweep(t)
+	s.submit("a")
+	s.wait("A", fileFrom(10, "checkpoint/a"), fileFrom(10, "out/a"), fileFrom(10, "out/summary"))
+	writeAt(t, -time.Hour, "results/summary")
+	s.server.onWrite = func() {
+		staged := testkit.Must(filepath.Glob(os.TempDir() + "/joule-checkpoint-*/out/summary"))
+		if len(staged) != 1 || string(testkit.Must(os.ReadFile(staged[0]))) != "x" {
+			t.Errorf("the newer summary isn't among %q", staged)
+		}
+		s.given = "checked"
+	}
+	t.Setenv("TMPDIR", t.TempDir())
+	if exit, said := s.joule("run --detach --checkpoint state --out results alpine a", nil); exit != 0 || s.given != "checked" {
+		t.Errorf("got exit code %d: %s", exit, said)
+	}
+}
+
+func TestR1_WaitFinishesTheFetchOfAKilledWait(t *testing.T) {
+	s := newSweep(t)
+	s.server.savedAt = time.Now().Add(-time.Hour)
+	s.joule("run --checkpoint state --out results alpine a", func(o command.JobOptions) {
+		o.Local.Store()
+		name, _, _ := strings.Cut(o.RescueVolume, ":")
+		testkit.NoError(t, os.Rename(s.cache+"/results/"+name, s.cache+"/results/run.a.results"))
+		writeAt(t, 0, "state/1") // a fetch sets its files' times last
+		testkit.NoError(t, o.Local.Marker("state").Set())
+	})
+	s.wait("a", fileFrom(10, "checkpoint/1"), fileFrom(10, "checkpoint/2"))
+	wantFiles(t, "state/1 state/2")
 }
 
 func TestR1_FetchesIntoACheckpointTakeTurns(t *testing.T) {

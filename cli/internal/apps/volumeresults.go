@@ -109,7 +109,7 @@ func (vs *volumes) putCheckpoint(name string, d *destination, memoryMiB int, end
 			return err
 		}
 		defer func() { _ = os.RemoveAll(stage) }()
-		if err := localdirs.Stage(source, archives, stage); err != nil {
+		if err := d.Local.Stage(source, archives, stage); err != nil {
 			return fmt.Errorf("--checkpoint: %w", err)
 		}
 		files = &volume.Copy{Dir: stage}

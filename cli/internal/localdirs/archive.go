@@ -4,7 +4,9 @@ import (
 	"errors"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
+	"slices"
 
 	"github.com/joulecloud/joule/driver/dirstream"
 	"github.com/joulecloud/joule/internal/bucket"
@@ -12,9 +14,9 @@ import (
 )
 
 // WriteArchive stores a host's archive unread. It replaces a link that a host may have put under that name.
-func WriteArchive(path string, archive io.Reader) error {
-	_ = os.Remove(path) // if it stays, the next call fails
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+func WriteArchive(file string, archive io.Reader) error {
+	_ = os.Remove(file) // if it stays, the next call fails
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -32,26 +34,34 @@ func packing(dir string, omit []string) io.ReadCloser {
 	return r
 }
 
-// PackOut writes an archive with the named entries of the directory out.
-func PackOut(path, out string, names []string) error {
+// packingOnly returns an archive with the named entries of a directory, if their parents are named too. The caller closes it.
+func packingOnly(dir string, names []string) (io.ReadCloser, error) {
 	isNamed := filetree.OneOf(names)
-	others := []string{NewSavedOutFile} // path may have this name in out
+	others := []string{NewSavedOutFile} // the archive may be written there
 	isOther := func(name string) bool {
 		if !isNamed(name) {
 			others = append(others, name)
 		}
 		return !isNamed(name)
 	}
-	if err := filetree.Walk(out, isOther, func(filetree.Entry) error { return nil }); err != nil {
+	if err := filetree.Walk(dir, isOther, func(filetree.Entry) error { return nil }); err != nil {
+		return nil, err
+	}
+	return packing(dir, others), nil
+}
+
+// PackOut writes an archive with the named entries of the directory out.
+func PackOut(file, out string, names []string) error {
+	packed, err := packingOnly(out, names)
+	if err != nil {
 		return err
 	}
-	packed := packing(out, others)
-	return errors.Join(WriteArchive(path, packed), packed.Close())
+	return errors.Join(WriteArchive(file, packed), packed.Close())
 }
 
 // UnpackOut unpacks a checkpoint's archives into dir. Of several versions of a file it takes the newest, because a run's
 // archive also has the files that it has only carried.
-func UnpackOut(checkpoint string, archives []string, dir string) error {
+func (r *Record) UnpackOut(checkpoint string, archives []string, dir string) error {
 	keepNewer := func(stage string, names []string) ([]string, error) {
 		return TakeInventory(dir, names).newerThan(TakeInventory(stage, names)).Names(), nil
 	}
@@ -65,16 +75,45 @@ func UnpackOut(checkpoint string, archives []string, dir string) error {
 			return err
 		}
 	}
-	return nil
+	if !r.MayHaveNewerResults() {
+		return nil
+	}
+	return r.copyNewerResults(dir)
+}
+
+// copyNewerResults replaces the files in dir that have newer versions in --out. Otherwise a run that appends to such a
+// file would undo what a later run has written there (rule R3).
+func (r *Record) copyNewerResults(dir string) error {
+	newer := r.NewerResults(dir)
+	var names []string
+	for _, name := range newer {
+		for ; name != "."; name = path.Dir(name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	packed, err := packingOnly(r.Run.Out, names)
+	if err != nil {
+		return err
+	}
+	isNewer := filetree.OneOf(newer)
+	skipLinks := func(stage string, names []string) ([]string, error) { // a parent may have become one
+		entries := TakeInventory(stage, names)
+		return slices.DeleteFunc(entries, func(n Noted) bool { return n.Type.IsDir() || isNewer(string(n.Name)) }).Names(), nil
+	}
+	_, err = dirstream.UnpackFromTask(packed, dir, bucket.Out, skipLinks)
+	return errors.Join(err, packed.Close())
 }
 
 // Stage copies a checkpoint to stage/checkpoint, and the /out in its archives to stage/out.
-func Stage(checkpoint string, archives []string, stage string) error {
+func (r *Record) Stage(checkpoint string, archives []string, stage string) error {
 	out, files := filepath.Join(stage, bucket.Out), filepath.Join(stage, bucket.Checkpoint)
 	if err := errors.Join(os.Mkdir(out, 0o777), os.Mkdir(files, 0o777)); err != nil {
 		return err
 	}
-	if err := UnpackOut(checkpoint, archives, out); err != nil {
+	if err := r.UnpackOut(checkpoint, archives, out); err != nil {
 		return err
 	}
 	packed := packing(checkpoint, []string{StateDir, SavedOutFile, NewSavedOutFile, ResultsFile})

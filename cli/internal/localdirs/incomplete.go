@@ -1,6 +1,7 @@
 package localdirs
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,14 +14,17 @@ const IncompleteFile = ".joule-incomplete"
 
 // Marker sets and removes IncompleteFile for one fetch.
 type Marker struct {
-	path, alloc string
+	path, owner string
 	isNew       bool // no earlier fetch has left the file
 }
 
 // Marker returns one for a fetch into a checkpoint.
 func (r *Record) Marker(checkpoint string) *Marker {
-	return &Marker{path: filepath.Join(checkpoint, IncompleteFile), alloc: r.Alloc}
+	return &Marker{path: filepath.Join(checkpoint, IncompleteFile), owner: r.markerOwner()}
 }
+
+// markerOwner names an attached run's attempt, or else the run. It lets the next fetch recognise an unfinished one's files.
+func (r *Record) markerOwner() string { return cmp.Or(r.Alloc, r.Run.ID) }
 
 // Set precedes the first change.
 func (m *Marker) Set() error {
@@ -28,7 +32,7 @@ func (m *Marker) Set() error {
 	if err := m.Remove(); err != nil { // a host may have made it a link
 		return err
 	}
-	return os.WriteFile(m.path, []byte(m.alloc), 0o600)
+	return os.WriteFile(m.path, []byte(m.owner), 0o600)
 }
 
 // Remove follows the last change.
@@ -42,12 +46,12 @@ func (m *Marker) Undo() error {
 	return m.Remove()
 }
 
-// markedAt returns when the run's attached client began a fetch that it hasn't finished.
+// markedAt returns when a fetch of this run began that hasn't finished.
 func (r *Record) markedAt(checkpoint string) (_ time.Time, isMarked bool) {
 	path := filepath.Join(checkpoint, IncompleteFile)
-	alloc, _ := os.ReadFile(path) // usually there is none
+	owner, _ := os.ReadFile(path) // usually there is none
 	info, err := os.Lstat(path)
-	if err != nil || r.Alloc == "" || string(alloc) != r.Alloc {
+	if err != nil || len(owner) == 0 || string(owner) != r.markerOwner() {
 		return time.Time{}, false
 	}
 	return info.ModTime(), true

@@ -136,14 +136,16 @@ func (inv Inventory) Changed(dir string) (names []string) {
 	return names
 }
 
-// newest returns the file that was changed last, if there is any.
-func (inv Inventory) newest() (found Inventory) {
-	for _, n := range inv {
-		if n.Type.IsRegular() && (found == nil || n.ModTime > found[0].ModTime) {
-			found = Inventory{n}
-		}
-	}
-	return found
+// files returns the regular files.
+func (inv Inventory) files() Inventory {
+	return slices.DeleteFunc(slices.Clone(inv), func(n Noted) bool { return !n.Type.IsRegular() })
+}
+
+// updatedBy returns the entries of both inventories. Of two versions, it takes the later inventory's.
+func (inv Inventory) updatedBy(later Inventory) Inventory {
+	updated := slices.Clone(inv)
+	updated.Forget(later.Names())
+	return append(updated, later...)
 }
 
 // newerThan returns the files that others lacks, or has only in older versions.

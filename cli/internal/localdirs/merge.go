@@ -95,9 +95,7 @@ func (r *Record) NoteFetched(checkpoint string, fetched, kept []string) error {
 	shared.noteDeleted(before.Names())
 	written := r.written()
 	written.Forget(kept) // others have replaced these
-	if newest := written.newest(); newest != nil {
-		r.Run.Newest = newest
-	}
+	r.Run.Written = r.Run.Written.updatedBy(written.files()).Only(r.Checkpoint.Names())
 	if r.HasOutInside {
 		_ = shared.madeList().write(r.made(shared)) // without the list, more files stay
 	}

@@ -43,6 +43,8 @@ type Record struct {
 	HasOutInside   bool      // --out is or lies inside the checkpoint
 	EarlierResults Inventory // in the checkpoint that was sent; no fetch removes them
 
+	hasOwnOut bool // the attempt starts with an earlier attempt's /out
+
 	// These are only for WarnOfSent.
 	isOneDir        bool   // --out is the checkpoint
 	hasStartedEmpty bool   // the attempt has got no saved /out
@@ -75,13 +77,14 @@ func (r *Record) WarnOfSent(dir, out string, hint func(format string, args ...an
 	if !r.isOneDir {
 		own.Forget(r.EarlierResults.Names())
 	}
-	hasFiles := own.newest() != nil
+	hasFiles := len(own.files()) > 0
 	results, _ := os.ReadDir(out) // it may not exist yet
 	mayHaveResults := len(results) > 0 || bucket.IsURL(out)
-	if r.hasStartedEmpty && r.otherOut != "" {
-		hint("/out starts empty, because the checkpoint's unfinished run has another --out (%.200q)", r.otherOut)
-	}
-	if r.hasStartedEmpty && mayHaveResults && hasFiles {
+	switch {
+	case !r.hasStartedEmpty:
+	case r.otherOut != "":
+		hint("the checkpoint's unfinished run has another --out (%.200q), so /out starts empty, and new results replace earlier ones with the same name", r.otherOut)
+	case mayHaveResults && hasFiles:
 		hint("the checkpoint has no copy of /out from an unfinished run, so /out starts empty, and new results replace earlier ones with the same name")
 	}
 }

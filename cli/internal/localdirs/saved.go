@@ -88,15 +88,19 @@ func (s Shared) list() (runs []savedRun) {
 	return runs
 }
 
-func (s Shared) write(run Run) error {
-	text, _ := json.Marshal(s.describe(run)) // plain fields can't fail
+func (s Shared) write(run savedRun) error {
+	text, _ := json.Marshal(run) // plain fields can't fail
 	return writeFile(s.statePath(""), run.ID+".json", text)
 }
 
 // add stores a run with its arriving archive. The archive comes last, because the run counts from then on.
 func (s Shared) add(run Run) error {
-	if err := s.write(run); err != nil {
+	if err := s.write(s.describe(run)); err != nil {
 		return err
+	}
+	// An archive may have private results, so only a group that shares the checkpoint may read it.
+	if info, err := os.Stat(s.statePath("")); err == nil && info.Mode()&0o020 != 0 {
+		_ = os.Chmod(s.arrivingPath(run.ID), 0o640) // not every file system has modes
 	}
 	if err := os.Rename(s.arrivingPath(run.ID), filepath.Join(s.checkpoint, archiveName(run.ID))); err != nil {
 		return err

@@ -19,10 +19,10 @@ type Run struct {
 	Command string // a hash of its image, arguments, variables and inputs' names
 	Out     string // an absolute path or a URL; "": none
 
-	Given        []string  // the IDs of the runs whose /out it has started with
-	Results      Inventory // the files of its /out, as the last fetch has left them in Out
-	Newest       Inventory // the last file that it has written in the checkpoint
-	NewestResult Inventory // the last file that it has written in Out
+	Given      []string  // the IDs of the runs whose /out it has started with
+	Results    Inventory // the files of its /out, as the last fetch has left them in Out
+	Written    Inventory // the files that it has written in the checkpoint
+	WrittenOut Inventory // the files that it has written in Out
 }
 
 // NewRun returns a run that hasn't started.
@@ -43,7 +43,8 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 	if r.Run.Out == "" {
 		return nil, nil
 	}
-	if r.HasSavedOut(checkpoint) { // a later attempt must find exactly what the earlier one has saved (rule R1)
+	r.hasOwnOut = r.HasSavedOut(checkpoint)
+	if r.hasOwnOut { // a later attempt must find exactly what the earlier one has saved (rule R1)
 		r.hasStartedEmpty = false
 		return []string{archiveName(r.Run.ID)}, nil
 	}
@@ -52,7 +53,7 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 	for _, other := range all {
 		if other.hasOutOf(own) {
 			r.Run.Given = append(r.Run.Given, other.ID)
-			r.Run.Results = append(r.Run.Results, other.Results...)
+			r.Run.Results = r.Run.Results.updatedBy(other.Results)
 		} else {
 			r.otherOut = other.Out
 		}
@@ -83,15 +84,7 @@ func (r *Record) ArrivingOut(checkpoint string) string {
 // KeepOut makes the archive at ArrivingOut the run's saved /out. The caller has its turn.
 func (r *Record) KeepOut(checkpoint string) error {
 	shared := Share(checkpoint)
-	continued := r.continued(shared)
-	for _, earlier := range continued { // a resumed run may fail again before it writes
-		if r.Run.Newest == nil {
-			r.Run.Newest = earlier.Newest
-		}
-		if r.Run.NewestResult == nil {
-			r.Run.NewestResult = earlier.NewestResult
-		}
-	}
+	continued := r.takeOver(shared)
 	// The new archive comes first. After a crash in between, the checkpoint has both archives instead of none.
 	if err := shared.add(r.Run); err != nil {
 		return err
@@ -105,40 +98,60 @@ func (r *Record) DropOut(checkpoint string) error {
 		return nil
 	}
 	shared := Share(checkpoint)
-	return shared.remove(append(r.continued(shared), savedRun{Run: r.Run}))
+	err := shared.remove(append(r.takeOver(shared), savedRun{Run: r.Run}))
+	// An earlier run that stays unfinished may have outdated versions of this run's results. Listing them lets its next
+	// start look for the newer ones, also if its client was killed before it had fetched any.
+	var outdated Inventory
+	for _, file := range r.Run.WrittenOut {
+		outdated = append(outdated, Noted{Name: file.Name})
+	}
+	for _, earlier := range r.given(shared) {
+		earlier.Results = outdated.updatedBy(earlier.Results)
+		err = errors.Join(err, shared.write(earlier))
+	}
+	return err
 }
 
-// continued returns the unfinished runs whose work this run has gone on with, so that its own /out replaces theirs.
-// A sweep's runs may share one --out. They only carry each other's files, and the success of one must not finish another.
-func (r *Record) continued(shared Shared) (runs []savedRun) {
-	for _, earlier := range shared.unfinished() {
-		if slices.Contains(r.Run.Given, earlier.ID) && r.Run.continues(earlier.Run, shared.checkpoint) {
+// given returns the runs whose /out this run has started with, as far as they are still unfinished.
+func (r *Record) given(shared Shared) []savedRun {
+	return slices.DeleteFunc(shared.unfinished(), func(run savedRun) bool { return !slices.Contains(r.Run.Given, run.ID) })
+}
+
+// takeOver returns the unfinished runs whose work this run has gone on with, so that its own /out replaces theirs. What is
+// left of their files then counts as written by this run, which may fail again before it writes any.
+func (r *Record) takeOver(shared Shared) (runs []savedRun) {
+	for _, earlier := range r.given(shared) {
+		if r.Run.continues(earlier.Run, shared.checkpoint) {
 			runs = append(runs, earlier)
+			earlier.Written.Forget(earlier.Written.Changed(shared.checkpoint))
+			r.Run.Written = earlier.Written.updatedBy(r.Run.Written)
+			r.Run.WrittenOut = earlier.WrittenOut.updatedBy(r.Run.WrittenOut)
 		}
 	}
 	// The old copy's --out is unknown. It is outdated with its checkpoint, which an evaluation doesn't change.
-	if slices.Contains(r.Run.Given, oldCopy.ID) && r.Run.Newest != nil {
+	if slices.Contains(r.Run.Given, oldCopy.ID) && len(r.Run.Written) > 0 {
 		runs = append(runs, oldCopy)
 	}
 	return runs
 }
 
-// continues reports whether a run has an earlier run's command, or has replaced the last file that the earlier run wrote.
+// continues reports whether a run has an earlier run's command, or whether one of the two directories has none of that
+// run's work left. A sweep's runs may share one --out, and the success of one must not finish another.
 func (run Run) continues(earlier Run, checkpoint string) bool {
-	hasNoWork := earlier.Newest == nil && earlier.NewestResult == nil
+	hasNoWork := len(earlier.Written) == 0 && len(earlier.WrittenOut) == 0
 	if run.Command == earlier.Command || hasNoWork || bucket.IsURL(run.Out) { // runs don't share an --out in a bucket
 		return true
 	}
-	result := TakeInventory(run.Out, earlier.NewestResult.Names())
-	return len(earlier.Newest.Changed(checkpoint)) > 0 || len(result.newerThan(earlier.NewestResult)) > 0
+	isAll := func(count int, files Inventory) bool { return count > 0 && count == len(files) }
+	replaced := earlier.Written.Changed(checkpoint)
+	replacedOut := TakeInventory(run.Out, earlier.WrittenOut.Names()).newerThan(earlier.WrittenOut)
+	return isAll(len(replaced), earlier.Written) || isAll(len(replacedOut), earlier.WrittenOut)
 }
 
 // NoteOut follows a fetch into the run's --out that has left the kept files alone.
 func (r *Record) NoteOut(fetched, kept []string) {
 	results := TakeInventory(r.Run.Out, fetched)
-	if newest := results.newerThan(r.Run.Results).newest(); newest != nil {
-		r.Run.NewestResult = newest
-	}
+	r.Run.WrittenOut = r.Run.WrittenOut.updatedBy(results.newerThan(r.Run.Results)).Only(slices.Concat(fetched, kept))
 	// A kept file stays listed in its outdated version, so that the next fetch keeps it too.
 	r.Run.Results = append(results, r.Run.Results.Only(kept)...)
 }
@@ -149,7 +162,13 @@ func (r *Record) UpdateSavedRun(checkpoint string) error {
 		return nil
 	}
 	shared := Share(checkpoint)
-	return errors.Join(shared.write(r.Run), shared.remove(r.continued(shared)))
+	continued := r.takeOver(shared)
+	return errors.Join(shared.write(shared.describe(r.Run)), shared.remove(continued))
+}
+
+// MayHaveNewerResults reports whether the run must look in --out for newer versions of the files that it starts with.
+func (r *Record) MayHaveNewerResults() bool {
+	return !r.hasOwnOut && len(r.Run.Results.Changed(r.Run.Out)) > 0
 }
 
 // NewerResults returns the results that others have changed in --out, and that are newer than the run's version in stage.

@@ -14,7 +14,8 @@ import (
 // oldNote is what release 0.7 has noted of an unfinished run, in the cache directory.
 type oldNote struct {
 	Run
-	Copy copyID // the last SavedOutFile that had its /out; zero once another run had removed that file
+	Newest, NewestResult Inventory // the last files that it has written in the checkpoint and in Out
+	Copy                 copyID    // the last SavedOutFile that had its /out; zero once another run had removed that file
 }
 
 // copyID is the end of an archive, where gzip has its checksum and length. It is zero for none.
@@ -26,6 +27,7 @@ func (s Shared) AdoptNotes(cacheDir string) error {
 	if _, err := os.Stat(dir); err != nil || cacheDir == "" {
 		return nil
 	}
+	s.unfinished() // 0.7 may have finished a run, and removed its link. Adopting would make the link again
 	current := s.oldCopyID()
 	var notes []oldNote
 	_ = json.Unmarshal(readFile(dir, "unfinished.json"), &notes) // usually there are none
@@ -73,6 +75,7 @@ func (s Shared) adopt(note oldNote, current copyID) error {
 	if filepath.IsAbs(note.Out) {
 		note.Out = realPath(note.Out)
 	}
+	note.Written, note.WrittenOut = note.Newest, note.NewestResult
 	return s.add(note.Run)
 }
 
