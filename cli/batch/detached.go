@@ -35,6 +35,9 @@ func CheckpointNames(dir string) (names []string, _ error) {
 // StageCheckpoint copies a local checkpoint to stage/checkpoint, and its newest /out to stage/out. If it has no copy of /out,
 // the error is fs.ErrNotExist.
 func StageCheckpoint(dir, stage string) error {
+	if _, err := os.Stat(filepath.Join(dir, localdirs.SavedOutFile)); err != nil {
+		return err
+	}
 	return new(localdirs.Record).Stage(dir, []string{localdirs.SavedOutFile}, stage)
 }
 

@@ -155,9 +155,11 @@ func (a *attempt) withProgress(what string, r io.Reader) io.Reader {
 
 // unpackOut also returns the local files that it has kept, because they are newer than the run's.
 func (a *attempt) unpackOut(archive io.Reader) (got dirstream.Unpacked, kept []string, err error) {
-	keepNewer := func(stage string, _ []string) ([]string, error) {
+	keepNewer := func(stage string, names []string) ([]string, error) {
 		kept = a.local.NewerResults(stage)
-		return kept, nil
+		leadsToState := localdirs.LeadsToState(a.spec.Checkpoint, a.spec.Out)
+		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !leadsToState(name) })
+		return slices.Concat(kept, own), nil
 	}
 	got, err = dirstream.UnpackFromTask(a.withProgress("fetching --out", archive), a.spec.Out, bucket.Out, keepNewer)
 	return got, kept, err

@@ -2,8 +2,10 @@ package batch
 
 import (
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/joulecloud/joule/cli/internal/localdirs"
 	"github.com/joulecloud/joule/driver/batchinit"
@@ -94,6 +96,8 @@ func TestR3_ARunThatSucceedsCostsAnUnfinishedRunNoResults(t *testing.T) {
 		"both write latest":    {false, "checkpoint/a=1 out/a=1 checkpoint/latest=a", "checkpoint/b=1 out/b=1 checkpoint/latest=b", "a=1"},
 		"both write a summary": {false, "checkpoint/a=1 out/a=1 out/summary=a", "checkpoint/b=1 out/summary=ab", "a=1 summary=ab"},
 		"in a directory":       {false, "checkpoint/a=1 out/d/a=1 out/d/summary=a", "checkpoint/b=1 out/d/summary=ab", "d d/a=1 d/summary=ab"},
+		"both move a link":     {false, "checkpoint/a=1 out/a=1 out/latest>a", "checkpoint/b=1 out/latest>b", "a=1 latest>b"},
+		"it only writes /out":  {true, "out/a=1", "out/b=1", "a=1"},
 		"the client is killed": {true, "checkpoint/a=1 out/summary=a", "checkpoint/b=1 out/summary=ab", "summary=ab"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -106,6 +110,69 @@ func TestR3_ARunThatSucceedsCostsAnUnfinishedRunNoResults(t *testing.T) {
 			s.run("b", results).succeed(c.other)
 			s.run("a, fixed", results).hasOut(c.want)
 		})
+	}
+}
+
+func TestR3_AKilledRunsOutUndoesNoResultOfARunBesideIt(t *testing.T) {
+	s, results := newSharedDir(t, "base=0"), newSharedDir(t, "")
+	killed, other := s.run("a", results.dir), s.run("b", results.dir)
+	killed.save("checkpoint/a=1 out/best=old")
+	other.succeed("checkpoint/b=1 out/best=new")
+	s.run("c", results.dir).succeed("checkpoint/c=1 out/c=1")
+	results.has("best=new c=1")
+}
+
+func TestR3_ACopyWithNewTimesFinishesNoRun(t *testing.T) {
+	project := newSharedDir(t, "model/base=0")
+	s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
+	s.run("a", project.dir+"/results").fail("checkpoint/a=1 out/a=1")
+	copied := t.TempDir() + "/project"
+	testkit.NoError(t, exec.CommandContext(t.Context(), "cp", "-r", project.dir, copied).Run())
+	s = &sharedDir{T: t, dir: copied + "/model", now: time.Now()}
+	s.run("b", copied+"/results").succeed("checkpoint/b=1 out/b=1")
+	s.run("a", copied+"/results").hasOut("a=1")
+}
+
+func TestR3_TheLaterRunDecidesWhetherANameIsADirectory(t *testing.T) {
+	for _, c := range [][3]string{{"out/x/1=1", "out/x=2", "x=2"}, {"out/x=1", "out/x/2=2", "x x/2=2"}} {
+		s, results := newSharedDir(t, "base=0"), t.TempDir()
+		a, b := s.run("a", results), s.run("b", results)
+		a.save("checkpoint/a=1 " + c[0])
+		testkit.NoError(t, os.Chtimes(s.dir+"/"+localdirs.SavedOutFile, s.now, s.now))
+		b.save("checkpoint/b=1 " + c[1])
+		s.run("c", results).hasOut(c[2])
+	}
+}
+
+func TestR3_OnlyAbandonedArchivesAreRemoved(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	killed, living := s.run("a", results), s.run("a", results)
+	living.save("checkpoint/w=1 out/log=1")
+	abandoned, arriving := killed.attempt.local.ArrivingOut(s.dir), living.attempt.local.ArrivingOut(s.dir)
+	testkit.WriteFile(t, abandoned, "half")
+	testkit.WriteFile(t, arriving, "half")
+	testkit.NoError(t, os.Chtimes(abandoned, s.now, s.now))
+	s.run("a", results).succeed("checkpoint/w=2")
+	testkit.Must(os.Stat(arriving))
+	if _, err := os.Stat(abandoned); err == nil {
+		t.Error("the killed client's archive stays")
+	}
+}
+
+func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
+	for _, edits := range [][2]string{
+		{"checkpoint/link>.joule", "checkpoint/link checkpoint/link/forged.json=1"},
+		{"checkpoint/link>.", "checkpoint/link checkpoint/link/.joule/forged.json=1"},
+		{"out/log=1", "out/model/.joule/forged.json=1"},
+	} {
+		project := newSharedDir(t, "model/w=0")
+		s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
+		r := s.run("a", project.dir)
+		r.save("out/log=0 " + edits[0])
+		r.succeed(edits[1])
+		if _, err := os.Stat(s.dir + "/.joule/forged.json"); err == nil {
+			t.Errorf("%q has written a record", edits)
+		}
 	}
 }
 

@@ -279,13 +279,13 @@ func TestR6_AResultThatARunHasOnlyCarriedReplacesNoNewerOne(t *testing.T) {
 	if got := testkit.Must(os.ReadFile("results/b")); string(got) != "x" {
 		t.Errorf("the result has %q", got)
 	}
-	testkit.NoError(t, os.Rename("results/b", "aside")) // otherwise b would start with this newer file
+	testkit.NoError(t, os.Rename("results/b", "aside")) // otherwise the runs would start with this newer file
 	s.submit("b")
 	if got := testkit.Must(os.Stat(s.given + "/b")).ModTime().Unix(); got != 200 {
 		t.Errorf("b resumes with its result of second %d", got)
 	}
-	testkit.NoError(t, os.Rename("aside", "results/b"))
 	s.submit("c")
+	testkit.NoError(t, os.Rename("aside", "results/b"))
 	s.wait("c", fileFrom(300, "checkpoint/c"), fileFrom(100, "out/b"))
 	if got := testkit.Must(os.ReadFile("results/b")); string(got) != "x" {
 		t.Errorf("after c's second run, the result has %q", got)
@@ -307,6 +307,38 @@ func TestR3_ADetachedRunStartsWithTheNewestVersionOfAResult(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	if exit, said := s.joule("run --detach --checkpoint state --out results alpine a", nil); exit != 0 || s.given != "checked" {
 		t.Errorf("got exit code %d: %s", exit, said)
+	}
+}
+
+func TestR6_AResultThatAFetchHasKeptIsKeptFromLaterRunsToo(t *testing.T) {
+	s := newSweep(t)
+	s.submit("b")
+	s.server.savedAt = time.Now().Add(-time.Hour)
+	writeAt(t, -time.Minute, "results/best")
+	files := []volume.Entry{fileFrom(100, "checkpoint/b"), fileFrom(100, "out/best")}
+	s.wait("B", files...)
+	s.submit("c")
+	if got := testkit.Must(os.ReadFile(s.given + "/best")); len(got) > 0 {
+		t.Errorf("a host has got %q by naming the file", got)
+	}
+	s.server.savedAt = time.Now().Add(time.Hour)
+	s.wait("c", files...)
+	if got := testkit.Must(os.ReadFile("results/best")); string(got) != "x" {
+		t.Errorf("the result has %q", got)
+	}
+}
+
+func TestR6_AFetchFromTheBucketWritesNoRunsRecord(t *testing.T) {
+	s := newSweep(t)
+	s.out = "--out ."
+	s.submit("a")
+	testkit.NoError(t, os.MkdirAll("state", 0o755), os.Symlink(".joule", "state/link"))
+	dir := func(name string) volume.Entry { return volume.Entry{Name: name, Mode: fs.ModeDir | 0o755} }
+	s.wait("a", dir("checkpoint/link"), fileFrom(10, "checkpoint/link/1.json"), fileFrom(10, "checkpoint/model"),
+		dir("out/state"), dir("out/state/.joule"), fileFrom(10, "out/state/.joule/2.json"))
+	testkit.Must(os.Stat("state/model"))
+	if forged := testkit.Must(filepath.Glob("state/.joule/*.json")); len(forged) > 0 {
+		t.Errorf("a host has written %q", forged)
 	}
 }
 

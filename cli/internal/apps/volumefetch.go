@@ -129,18 +129,18 @@ func (run *endedRun) needsSavedOut(outDir string) bool {
 
 // getOut fetches /out. If no other run or attempt has come after it, it removes the files of an attached run's earlier attempt.
 func (vs *volumes) getOut(run *endedRun, last *joulev1.VolumeSnapshot, dir string, isLatest bool) (*volume.Copy, error) {
-	local, results := &run.to.Local, &volume.Copy{Dir: dir, Under: bucket.Out}
+	local, results := &run.to.Local, &volume.Copy{Dir: dir, Under: bucket.Out, Skip: localdirs.LeadsToState(run.to.Checkpoint, dir)}
 	if run.keepsNewer {
 		results.KeepAfter = time.UnixMilli(cmp.Or(run.endedUnixMs, last.CreatedUnixMs))
 	}
 	if run.keepsNewer || !run.isLate {
-		results.KeepIfNewer = local.Run.Results.Changed(dir) // another run may have finished them
+		results.KeepIfNewer = local.ContestedResults(dir) // another run may have finished them
 	}
 	err := vs.getDir(run, last, results)
 	if err := localdirs.NoteResults(run.to.Checkpoint, dir, results.Names); err != nil {
 		vs.in.Hint("%s: %v", run.name, err)
 	}
-	wasGiven := filetree.OneOf(local.Run.Results.Names())
+	wasGiven := filetree.OneOf(slices.Concat(local.Run.Results, local.Run.Kept).Names())
 	if slices.ContainsFunc(results.Kept, func(name string) bool { return !wasGiven(name) }) { // the run has made these itself
 		run.isIncomplete = true
 	}
@@ -171,15 +171,16 @@ func (vs *volumes) getCheckpoint(run *endedRun, sound, last *joulev1.VolumeSnaps
 	local.Checkpoint.Forget(innerResults)
 	isResult, isKept := filetree.OneOf(innerResults), filetree.OneOf(kept)
 	replaced := 0 // counts the checkpoint's files that results have replaced
-	ownName := ""
+	ownName, leadsToState := "", localdirs.LeadsToState(dir, dir)
 	checkpoint := &volume.Copy{Dir: dir, Under: bucket.Checkpoint, Skip: func(name string) bool {
 		if isResult(name) {
 			replaced++
 		}
-		if localdirs.IsOwn(name) {
+		isOwn := localdirs.IsOwn(name) || leadsToState(name)
+		if isOwn {
 			ownName = name
 		}
-		return localdirs.IsOwn(name) || isResult(name) || isKept(name)
+		return isOwn || isResult(name) || isKept(name)
 	}}
 	marker := local.Marker(dir)
 	checkpoint.BeforeInstall = marker.Set

@@ -63,7 +63,8 @@ func PackOut(file, out string, names []string) error {
 // archive also has the files that it has only carried.
 func (r *Record) UnpackOut(checkpoint string, archives []string, dir string) error {
 	keepNewer := func(stage string, names []string) ([]string, error) {
-		return TakeInventory(dir, names).newerThan(TakeInventory(stage, names)).Names(), nil
+		earlier, later := TakeInventory(dir, names), TakeInventory(stage, names)
+		return earlier.newerThan(later).Names(), removeOtherTypes(dir, earlier, later)
 	}
 	for _, name := range archives {
 		archive, err := os.OpenInRoot(checkpoint, name) // a host may have made it a link
@@ -81,13 +82,29 @@ func (r *Record) UnpackOut(checkpoint string, archives []string, dir string) err
 	return r.copyNewerResults(dir)
 }
 
+// removeOtherTypes makes room where one run has made a directory, and another run a file of the same name.
+func removeOtherTypes(dir string, earlier, later Inventory) error {
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	laterByName := later.byName()
+	for _, entry := range earlier {
+		if name := string(entry.Name); entry.Type.IsDir() != laterByName[name].Type.IsDir() {
+			err = errors.Join(err, root.RemoveAll(name))
+		}
+	}
+	return errors.Join(err, root.Close())
+}
+
 // copyNewerResults replaces the files in dir that have newer versions in --out. Otherwise a run that appends to such a
 // file would undo what a later run has written there (rule R3).
 func (r *Record) copyNewerResults(dir string) error {
-	newer := r.NewerResults(dir)
+	// Only what a fetch has written may be sent. Otherwise a host could get any file of --out by giving an older one its name.
+	newer := r.Run.Results.Only(r.NewerResults(dir)).Names()
 	var names []string
 	for _, name := range newer {
-		for ; name != "."; name = path.Dir(name) {
+		for ; name != path.Dir(name); name = path.Dir(name) {
 			names = append(names, name)
 		}
 	}
@@ -103,7 +120,8 @@ func (r *Record) copyNewerResults(dir string) error {
 		entries := TakeInventory(stage, names)
 		return slices.DeleteFunc(entries, func(n Noted) bool { return n.Type.IsDir() || isNewer(string(n.Name)) }).Names(), nil
 	}
-	_, err = dirstream.UnpackFromTask(packed, dir, bucket.Out, skipLinks)
+	got, err := dirstream.UnpackFromTask(packed, dir, bucket.Out, skipLinks)
+	r.Run.Results.Refresh(r.Run.Out, got.Names) // or the run would seem to have written them
 	return errors.Join(err, packed.Close())
 }
 

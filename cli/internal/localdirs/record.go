@@ -5,6 +5,7 @@ package localdirs
 import (
 	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,6 +27,28 @@ const (
 func IsOwn(name string) bool {
 	top, _, _ := strings.Cut(name, "/")
 	return top == StateDir || name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile || name == ResultsFile
+}
+
+// LeadsToState returns a function that reports whether a name in dir is or lies in a checkpoint's StateDir, also through a link
+// or in other letter case. A host that could write a run's record there could make later runs send it files of --out.
+func LeadsToState(checkpoint, dir string) func(name string) bool {
+	state, err := os.Stat(filepath.Join(checkpoint, StateDir))
+	if checkpoint == "" || err != nil {
+		return func(string) bool { return false }
+	}
+	known := map[string]bool{}
+	var leads func(name string) bool
+	leads = func(name string) bool {
+		if name == path.Dir(name) {
+			return false
+		}
+		if _, isKnown := known[name]; !isKnown {
+			info, err := os.Stat(filepath.Join(dir, name))
+			known[name] = leads(path.Dir(name)) || err == nil && os.SameFile(info, state)
+		}
+		return known[name]
+	}
+	return leads
 }
 
 // OwnNameWarning explains why a fetch has left out an entry of a task's /checkpoint.

@@ -55,19 +55,35 @@ func (a savedRun) hasOutOf(b savedRun) bool {
 	return isSame(a.Path, b.Path) || isSame(a.Out, b.Out)
 }
 
-// unfinished lists the runs that have a saved /out, the newest last. It first forgets the --out whose SavedOutFile was
-// removed, because that is how users and older clients start anew.
+// unfinished lists the runs that have a saved /out, the newest last.
 func (s Shared) unfinished() []savedRun {
+	s.forgetRemoved()
+	return s.list()
+}
+
+// forgetRemoved forgets the --out whose SavedOutFile was removed, because that is how users and older clients start anew.
+func (s Shared) forgetRemoved() {
+	if _, err := os.Lstat(filepath.Join(s.checkpoint, SavedOutFile)); !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
 	all := s.list()
-	_, err := os.Lstat(filepath.Join(s.checkpoint, SavedOutFile))
 	target, _ := os.Readlink(s.statePath(newestLink)) // there may be none
 	linked := slices.IndexFunc(all, func(run savedRun) bool { return run.ID+".tar.gz" == target })
-	if linked < 0 || !errors.Is(err, fs.ErrNotExist) {
-		return all
+	if linked >= 0 {
+		isOther := func(run savedRun) bool { return !run.hasOutOf(all[linked]) }
+		_ = s.remove(slices.DeleteFunc(slices.Clone(all), isOther)) // what stays is still listed
 	}
-	isOther := func(run savedRun) bool { return !run.hasOutOf(all[linked]) }
-	_ = s.remove(slices.DeleteFunc(slices.Clone(all), isOther)) // what stays is listed
-	return s.list()
+}
+
+// removeAbandonedArchives removes what killed clients had begun to save. A living client's archive isn't idle for a day.
+func (s Shared) removeAbandonedArchives() {
+	entries, _ := os.ReadDir(s.statePath("")) // it may not exist yet
+	for _, entry := range entries {
+		info, err := entry.Info()
+		if err == nil && strings.HasPrefix(entry.Name(), filetree.StagePrefix) && time.Since(info.ModTime()) > 24*time.Hour {
+			_ = os.Remove(s.statePath(entry.Name())) // the next run tries again
+		}
+	}
 }
 
 func (s Shared) list() (runs []savedRun) {
@@ -111,7 +127,7 @@ func (s Shared) add(run Run) error {
 // remove deletes the files of some runs, and points the links at the newest archive that is left.
 func (s Shared) remove(runs []savedRun) (err error) {
 	for _, run := range runs {
-		for _, file := range []string{filepath.Join(s.checkpoint, archiveName(run.ID)), s.statePath(run.ID + ".json"), s.arrivingPath(run.ID)} {
+		for _, file := range []string{filepath.Join(s.checkpoint, archiveName(run.ID)), s.statePath(run.ID + ".json")} {
 			if _, statErr := os.Lstat(file); statErr == nil {
 				err = errors.Join(err, os.Remove(file))
 			}

@@ -1,6 +1,7 @@
 package localdirs
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"os"
@@ -21,6 +22,8 @@ type Run struct {
 
 	Given      []string  // the IDs of the runs whose /out it has started with
 	Results    Inventory // the files of its /out, as the last fetch has left them in Out
+	Kept       Inventory // the files of its /out that the last fetch has left alone, because Out had newer ones
+	IsFetched  bool      // without a fetch, what it has written in Out is unknown
 	Written    Inventory // the files that it has written in the checkpoint
 	WrittenOut Inventory // the files that it has written in Out
 }
@@ -36,6 +39,7 @@ func NewRun(command, out string) Run {
 // ChooseSavedOut returns the archives that an attempt's /out starts with, as names in the checkpoint. The caller has its turn.
 func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) {
 	shared := Share(checkpoint)
+	shared.removeAbandonedArchives()
 	all := shared.unfinished()
 	if shared.isEmpty() { // the user starts anew, and has overlooked the hidden files
 		return nil, shared.remove(append(all, oldCopy))
@@ -48,12 +52,13 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 		r.hasStartedEmpty = false
 		return []string{archiveName(r.Run.ID)}, nil
 	}
-	r.Run.Given, r.Run.Results, r.otherOut = nil, nil, ""
+	r.Run.Given, r.Run.Results, r.Run.Kept, r.otherOut = nil, nil, nil, ""
 	own := shared.describe(r.Run)
 	for _, other := range all {
 		if other.hasOutOf(own) {
 			r.Run.Given = append(r.Run.Given, other.ID)
 			r.Run.Results = r.Run.Results.updatedBy(other.Results)
+			r.Run.Kept = r.Run.Kept.updatedBy(other.Kept)
 		} else {
 			r.otherOut = other.Out
 		}
@@ -99,29 +104,26 @@ func (r *Record) DropOut(checkpoint string) error {
 	}
 	shared := Share(checkpoint)
 	err := shared.remove(append(r.takeOver(shared), savedRun{Run: r.Run}))
-	// An earlier run that stays unfinished may have outdated versions of this run's results. Listing them lets its next
-	// start look for the newer ones, also if its client was killed before it had fetched any.
+	// The runs that stay unfinished may have outdated versions of this run's results. Listing them lets a later run look
+	// for the newer ones, also after a client that was killed before it had fetched any.
 	var outdated Inventory
 	for _, file := range r.Run.WrittenOut {
 		outdated = append(outdated, Noted{Name: file.Name})
 	}
-	for _, earlier := range r.given(shared) {
-		earlier.Results = outdated.updatedBy(earlier.Results)
-		err = errors.Join(err, shared.write(earlier))
+	for _, other := range shared.unfinished() {
+		if other.hasOutOf(shared.describe(r.Run)) {
+			other.Results = outdated.updatedBy(other.Results)
+			err = errors.Join(err, shared.write(other))
+		}
 	}
 	return err
-}
-
-// given returns the runs whose /out this run has started with, as far as they are still unfinished.
-func (r *Record) given(shared Shared) []savedRun {
-	return slices.DeleteFunc(shared.unfinished(), func(run savedRun) bool { return !slices.Contains(r.Run.Given, run.ID) })
 }
 
 // takeOver returns the unfinished runs whose work this run has gone on with, so that its own /out replaces theirs. What is
 // left of their files then counts as written by this run, which may fail again before it writes any.
 func (r *Record) takeOver(shared Shared) (runs []savedRun) {
-	for _, earlier := range r.given(shared) {
-		if r.Run.continues(earlier.Run, shared.checkpoint) {
+	for _, earlier := range shared.unfinished() {
+		if slices.Contains(r.Run.Given, earlier.ID) && r.Run.continues(earlier.Run, shared.checkpoint) {
 			runs = append(runs, earlier)
 			earlier.Written.Forget(earlier.Written.Changed(shared.checkpoint))
 			r.Run.Written = earlier.Written.updatedBy(r.Run.Written)
@@ -135,17 +137,18 @@ func (r *Record) takeOver(shared Shared) (runs []savedRun) {
 	return runs
 }
 
-// continues reports whether a run has an earlier run's command, or whether one of the two directories has none of that
-// run's work left. A sweep's runs may share one --out, and the success of one must not finish another.
+// continues reports whether a run has an earlier run's command, or has replaced all that run's files in one of the two
+// directories. A sweep's runs may share one --out, and the success of one must not finish another.
 func (run Run) continues(earlier Run, checkpoint string) bool {
-	hasNoWork := len(earlier.Written) == 0 && len(earlier.WrittenOut) == 0
+	hasNoWork := earlier.IsFetched && len(earlier.Written) == 0 && len(earlier.WrittenOut) == 0
 	if run.Command == earlier.Command || hasNoWork || bucket.IsURL(run.Out) { // runs don't share an --out in a bucket
 		return true
 	}
-	isAll := func(count int, files Inventory) bool { return count > 0 && count == len(files) }
-	replaced := earlier.Written.Changed(checkpoint)
-	replacedOut := TakeInventory(run.Out, earlier.WrittenOut.Names()).newerThan(earlier.WrittenOut)
-	return isAll(len(replaced), earlier.Written) || isAll(len(replacedOut), earlier.WrittenOut)
+	left := TakeInventory(checkpoint, earlier.Written.Names())
+	left.Forget(run.Written.Names())
+	leftOut := slices.Clone(earlier.WrittenOut)
+	leftOut.Forget(run.WrittenOut.Names())
+	return len(earlier.Written) > 0 && len(left) == 0 || len(earlier.WrittenOut) > 0 && len(leftOut) == 0
 }
 
 // NoteOut follows a fetch into the run's --out that has left the kept files alone.
@@ -154,6 +157,7 @@ func (r *Record) NoteOut(fetched, kept []string) {
 	r.Run.WrittenOut = r.Run.WrittenOut.updatedBy(results.newerThan(r.Run.Results)).Only(slices.Concat(fetched, kept))
 	// A kept file stays listed in its outdated version, so that the next fetch keeps it too.
 	r.Run.Results = append(results, r.Run.Results.Only(kept)...)
+	r.Run.Kept, r.Run.IsFetched = TakeInventory(r.Run.Out, kept), true
 }
 
 // UpdateSavedRun stores what NoteOut has learnt, for a run that has saved its /out before. The caller has its turn.
@@ -171,8 +175,24 @@ func (r *Record) MayHaveNewerResults() bool {
 	return !r.hasOwnOut && len(r.Run.Results.Changed(r.Run.Out)) > 0
 }
 
-// NewerResults returns the results that others have changed in --out, and that are newer than the run's version in stage.
+// ContestedResults returns the entries of the run's first /out that others may have replaced in dir, which is its --out.
+func (r *Record) ContestedResults(dir string) []string {
+	return append(r.Run.Results.Changed(dir), r.Run.Kept.Names()...)
+}
+
+// NewerResults returns the contested results that are newer in --out than the run's version in stage.
 func (r *Record) NewerResults(stage string) []string {
-	returned := TakeInventory(stage, r.Run.Results.Changed(r.Run.Out))
-	return TakeInventory(r.Run.Out, returned.Names()).newerThan(returned).Names()
+	returned := TakeInventory(stage, r.ContestedResults(r.Run.Out))
+	local := TakeInventory(r.Run.Out, returned.Names())
+	newer := local.newerThan(returned).Names()
+	// A link gets a new time whenever it is copied, so only its target shows who has changed it.
+	noted, returnedByName := r.Run.Results.byName(), returned.byName()
+	for _, link := range local {
+		name := string(link.Name)
+		isCarried := len(noted[name].Link) > 0 && bytes.Equal(noted[name].Link, returnedByName[name].Link)
+		if isCarried && !bytes.Equal(link.Link, noted[name].Link) {
+			newer = append(newer, name)
+		}
+	}
+	return newer
 }

@@ -27,7 +27,7 @@ func (s Shared) AdoptNotes(cacheDir string) error {
 	if _, err := os.Stat(dir); err != nil || cacheDir == "" {
 		return nil
 	}
-	s.unfinished() // 0.7 may have finished a run, and removed its link. Adopting would make the link again
+	s.forgetRemoved() // 0.7 may have finished a run, and removed its link. Adopting would make the link again
 	current := s.oldCopyID()
 	var notes []oldNote
 	_ = json.Unmarshal(readFile(dir, "unfinished.json"), &notes) // usually there are none
@@ -75,7 +75,7 @@ func (s Shared) adopt(note oldNote, current copyID) error {
 	if filepath.IsAbs(note.Out) {
 		note.Out = realPath(note.Out)
 	}
-	note.Written, note.WrittenOut = note.Newest, note.NewestResult
+	note.Written, note.WrittenOut, note.IsFetched = note.Newest, note.NewestResult, len(note.Results) > 0
 	return s.add(note.Run)
 }
 
