@@ -135,11 +135,16 @@ def split_column(column: Any) -> Tagged:
         name = re.sub(r"^tzfile\('(.*zoneinfo/)?|'\)$", "", str(zone))  # dateutil names a file
         if not ZONE.fullmatch(name) and zone.utcoffset(None) is not None:
             name = str(datetime.timezone(zone.utcoffset(None)))
-        return ("$times", [column.tz_convert(None).to_numpy(), name]) if ZONE.fullmatch(name) else None
+        return ("$times", [read_only(column.tz_convert(None)), name]) if ZONE.fullmatch(name) else None
     if COLUMN_DTYPE.fullmatch(str(column.dtype)):
         return "$column", [list(column), str(column.dtype)]
     is_plain = re.fullmatch(r"[a-z]+\d*(\[\w?s\])?", str(column.dtype))
-    return ("$column", [column.to_numpy(), None]) if is_plain else None
+    return ("$column", [read_only(column), None]) if is_plain else None
+
+
+def read_only(column: Any) -> Any:
+    """pandas copies a column before it writes to it, so columns that share memory need no warning."""
+    return import_module("numpy").broadcast_to(column.to_numpy(), len(column))
 
 
 def pandas() -> Any:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from . import _logging
+from ._aliases import Aliases
 from ._classes import is_definition, is_installed, key_of, result_classes, unwrap
 from ._install import local_requirements
 from ._leaks import Variables, readable
@@ -96,6 +97,7 @@ class Bundle:
         named = {key: value for key, value in writer.definitions.items() if inspect.isclass(value)}
         self.classes = result_classes([target, *writer.definitions.values()]) | named
         """The classes that results may have."""
+        self.aliases = Aliases(writer.objects)
         self._warn(writer, variables)
 
     def is_current(self) -> bool:

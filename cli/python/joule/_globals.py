@@ -103,6 +103,7 @@ class Global:
             self.packed = Packed({self.label: self.value}, by_value, limit)
         except TypeError as error:
             self.why_not = str(error)
+        self.objects = self.packed.objects if self.packed else {}
 
     def recipe(self) -> Recipe | None:
         """Return how the worker computes the value, or None if it gets the value."""

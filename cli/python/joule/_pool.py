@@ -8,10 +8,11 @@ import json
 import threading
 import weakref
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from ._aliases import Objects
 from ._bundle import Bundle
 from ._classes import is_record, result_classes
 from ._errors import InvalidError
@@ -47,6 +48,7 @@ class Request:
     line: str
     definitions: Mapping[str, Any]
     """The classes and functions that its arguments name."""
+    objects: Objects = field(default_factory=dict)
 
 
 def request_of(args: Sequence[Any], kwargs: Mapping[str, Any], *more: object, function: Any = None) -> Request:
@@ -60,21 +62,21 @@ def request_of(args: Sequence[Any], kwargs: Mapping[str, Any], *more: object, fu
         raise TypeError(f"an argument can't be sent: {error}") from None
     if packed.has_generator:
         warn("an argument has a random generator. Calls that get the same one draw the same numbers")
-    return checked(PICKLED + base64.b64encode(packed.data).decode(), packed.definitions)
+    return checked(PICKLED + base64.b64encode(packed.data).decode(), packed.definitions, packed.objects)
 
 
 def json_request(value: list[Any], encoder: Encoder, keep_tuples: bool) -> Request:
     line = json.dumps(encoder.encode(value, keep_tuples))
     if "tuple" in encoder.changed:
         warn("a tuple in the arguments arrives as a list. To keep it, annotate its parameter as a tuple")
-    return checked(line, encoder.definitions)
+    return checked(line, encoder.definitions, encoder.seen or {})
 
 
-def checked(line: str, definitions: Mapping[str, Any]) -> Request:
+def checked(line: str, definitions: Mapping[str, Any], objects: Objects) -> Request:
     if len(line) >= LINE_BYTES:
         message = f"the arguments must have less than {LINE_BYTES >> 20} MiB as JSON (got {len(line) >> 20} MiB)"
         raise InvalidError(message, "invalid", ["put large data into a volume"])
-    return Request(line, definitions)
+    return Request(line, definitions, objects)
 
 
 class Pool:
@@ -106,6 +108,7 @@ class Pool:
                 if self._session and fingerprint != self._fingerprint:
                     self._session.retire()
                 self._bundle, self._fingerprint, self._definitions = bundle, fingerprint, definitions
+            bundle.aliases.check(request.objects)
             if not self._session or not self._session.reserve():
                 self._session = Session([self.environment.image, *COMMAND], self.map_options(bundle, options))
                 self._session.reserve()
@@ -134,8 +137,12 @@ class Pool:
         variables = Variables(options)
 
         def lines() -> Iterator[str]:
+            aliases = None
             for request in requests:
                 variables.refuse_secrets(request.line, "an argument")
+                if not aliases or request.definitions.keys() - definitions.keys():
+                    aliases = self.bundle(options, {**definitions, **request.definitions}).aliases
+                aliases.check(request.objects)
                 definitions.update(request.definitions)
                 yield request.line
 
@@ -166,7 +173,9 @@ class Pool:
             expected = {key: kind for key, kind in result_classes([self._target]).items() if is_record(kind)}
             definitions = {**expected, **definitions}
         named = {**self._constructor.definitions, **definitions}
-        return Bundle(self._target, named, self.environment.project, settings, Variables(options))
+        bundle = Bundle(self._target, named, self.environment.project, settings, Variables(options))
+        bundle.aliases.check(self._constructor.objects)
+        return bundle
 
     def map_options(self, bundle: Bundle, options: Mapping[str, object]) -> dict[str, object]:
         return only({**self.serving_defaults(), **self.task_options(bundle, options)}, MapOptions)

@@ -20,6 +20,7 @@ import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, get_origin
 
+from ._aliases import Objects
 from ._attributes import Attributes
 from ._classes import (
     closure_of,
@@ -69,6 +70,8 @@ class ModuleWriter:
         self.bound: dict[str, Any] = {}
         self.definitions: dict[str, Any] = {}
         """The modules, classes and functions that values name."""
+        self.objects: dict[str, Objects] = {}
+        """Of each global and attribute, also if the worker computes it."""
         self.warnings: list[str] = []
         self.checks: list[Callable[[], bool]] = []
         """Each reports whether a global still has the value that it had."""
@@ -168,6 +171,7 @@ class ModuleWriter:
 
     def _assign(self, known: Global, user: str, advice: str = "") -> None:
         name, load = known.name, f"{STATE}.value({known.name!r})"
+        self.objects[name] = known.objects
         recipe = known.recipe()
         has_fallback = known.packed and not known.packed.definitions and not known.origin.variables
         if recipe and (recipe.is_required or not has_fallback):
@@ -194,6 +198,7 @@ class ModuleWriter:
 
     def _put(self, known: Attribute) -> None:
         """Add a value for something that the worker's own imports and definitions have set before."""
+        self.objects[known.label] = known.objects
         self.warnings += known.warnings()
         if known.packed is None:
             return

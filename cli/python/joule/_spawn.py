@@ -148,6 +148,7 @@ class Submission:
             raise TypeError(f"resume: must be a call's name, such as failed.name (got {options['resume']!r:.60})")
         Variables(options).refuse_secrets(request.line, "an argument")
         bundle = pool.bundle(options, request.definitions)
+        bundle.aliases.check(request.objects)
         facts = {
             "classes": sorted(bundle.classes),
             "retries": retries_of(options),

@@ -96,7 +96,8 @@ class Encoder:
     def __init__(self, floats_as_text: bool = False, is_exact: bool = False):
         """With is_exact, it raises TypeError for whatever would arrive changed."""
         self._floats_as_text = floats_as_text
-        self._seen: dict[int, Any] | None = {} if is_exact else None
+        self.seen: dict[int, Any] | None = {} if is_exact else None
+        """The mutable objects, by their ids."""
         self.definitions: dict[str, Any] = {}
         """The classes that the values name."""
         self.changed: set[str] = set()
@@ -107,10 +108,10 @@ class Encoder:
         kind = pathlib.Path if isinstance(value, pathlib.Path) else type(value)
         if value is None or kind in (str, int, bool) or (kind is float and math.isfinite(value)):
             return value
-        if self._seen is not None and (kind in (list, dict) or not is_immutable(value)):
-            if id(value) in self._seen or kind in (bytearray, Row):
+        if self.seen is not None and (kind in (list, dict) or not is_immutable(value)):
+            if id(value) in self.seen or kind in (bytearray, Row):
                 raise TypeError("it needs a pickle")
-            self._seen[id(value)] = value
+            self.seen[id(value)] = value
         if kind is tuple and not keep_tuples:
             self.changed.add("tuple")
         if kind is list or (kind is tuple and not keep_tuples):
@@ -134,7 +135,7 @@ class Encoder:
         return self.encode(plain(value), keep_tuples)
 
     def _note_change(self, kind: type) -> None:
-        if self._seen is not None:
+        if self.seen is not None:
             raise TypeError("it needs a pickle")
         if kind.__module__ != "numpy":  # its numbers work like Python's
             self.changed.add(kind.__name__)
@@ -153,7 +154,7 @@ class Encoder:
             return "$row", [kind.__name__, value._fields, *value]
         if is_named_tuple(kind):
             return "$record", [self._key(kind), *value]
-        if isinstance(value, Exception) and self._seen is None:
+        if isinstance(value, Exception) and self.seen is None:
             return "$exception", [[key_of(base) for base in kind.__mro__], data_of(value)]
         if has_only_attributes(kind):
             return "$object", [self._key(kind), attributes_of(value)]
@@ -166,7 +167,8 @@ class Encoder:
 
 
 def is_immutable(value: Any) -> bool:
-    return isinstance(value, bytes | float | tuple | enum.Enum) or (type(value) in STANDARD and bool(value.__hash__))
+    is_standard = type(value) in STANDARD and bool(value.__hash__)
+    return is_standard or isinstance(value, bytes | float | tuple | enum.Enum | pathlib.Path)
 
 
 def is_known_by_name(kind: type) -> bool:
