@@ -11,7 +11,7 @@ import types
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
-from ._classes import is_definition, is_ours, is_own, names_in, namespace_of, unwrap
+from ._classes import codes_within, is_definition, is_ours, is_own, names_in, namespace_of, unwrap
 from ._pickles import name_of
 
 
@@ -27,6 +27,8 @@ class Attributes:
         self._followed: dict[int, Any] = {}
         self.seen: dict[tuple[int, str], Any] = {}
         """The owner of each attribute that the code may read, also if it is missing now."""
+        self.functions: list[types.FunctionType] = []
+        """The user's functions that the code may call."""
 
     def follow(self, definition: Any) -> None:
         if id(definition) not in self._followed:
@@ -76,6 +78,7 @@ class Attributes:
                 self.follow(getattr(function, name))
         is_plain = inspect.isfunction(function) and is_own(function.__globals__.get("__name__"))
         if is_plain:
+            self.functions.append(function)
             yield from self._read_code(function.__code__, namespace_of(function))
         if not name_of(function) or not is_own(getattr(function, "__module__", None)):
             return
@@ -88,7 +91,7 @@ class Attributes:
             yield from ((function, name) for name in ("__defaults__", "__kwdefaults__") if getattr(original, name))
 
     def _read_code(self, code: types.CodeType, namespace: dict[str, Any]) -> Iterator[tuple[Any, str]]:
-        words, home = sorted(set(names_in(code))), sys.modules.get(namespace["__name__"])
+        words, home = sorted(names_in(code)), sys.modules.get(namespace["__name__"])
         self._words.update(words)
         modules: list[Any] = []
         for step, following in itertools.pairwise(steps_of(code)):
@@ -136,5 +139,4 @@ def is_made_by_code(owner: Any, name: str, value: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def steps_of(code: types.CodeType) -> list[dis.Instruction]:
-    own = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
-    return own + [step for inner in code.co_consts if inspect.iscode(inner) for step in steps_of(inner)]
+    return [step for one in codes_within(code) for step in dis.get_instructions(one) if step.opname != "EXTENDED_ARG"]

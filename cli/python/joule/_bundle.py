@@ -12,14 +12,17 @@ import logging
 import os
 import re
 import shutil
+import struct
 import sys
+import types
 from collections.abc import Iterator, Mapping
+from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from typing import Any
 
 from . import _logging
 from ._aliases import Aliases
-from ._classes import is_definition, is_installed, key_of, result_classes, unwrap
+from ._classes import codes_within, is_definition, is_installed, key_of, own_modules, result_classes, unwrap
 from ._install import local_requirements
 from ._leaks import Variables, readable
 from ._module import Module
@@ -192,8 +195,21 @@ class Bundle:
             warn(f"workers don't run the script, so they miss its {some_of(settings)}: set them within the function")
         if missing := sorted((read & os.environ.keys()) - variables.given - OWN_VARIABLES):
             warn(f"workers lack this machine's variables {some_of(missing)}: name them in env= or secret=")
+        for file in self._edited_files(writer.functions):
+            advice = "so workers may run other code than this process. Reload it, or start again"
+            warn(f"{file} has changed since Python read it, {advice}", version_of(file))
         for text in writer.warnings:
             warn(text)
+
+    def _edited_files(self, functions: list[types.FunctionType]) -> Iterator[str]:
+        """Python keeps no module's text. But it has the functions' code, and usually the bytecode's file."""
+        for module in own_modules():
+            loader = vars(module).get("__loader__")  # pytest's rewrites the code, and a notebook has none
+            if type(loader) is not SourceFileLoader or loader.name.partition(".")[0] not in self._imported:
+                continue
+            codes = {function.__code__ for function in functions if function.__code__.co_filename == loader.path}
+            if has_old_bytecode(module) or (codes and codes - codes_in(loader.path, version_of(loader.path))):
+                yield loader.path
 
     def fingerprint(self) -> str:
         digests = {name: digest_of(path, version_of(path)) for name, path in self._files.items()}
@@ -292,6 +308,25 @@ def version_of(path: Path | str) -> Version:
     except OSError:
         return None
     return status.st_mtime_ns, status.st_size, status.st_ctime_ns
+
+
+def has_old_bytecode(module: types.ModuleType) -> bool:
+    """Compare a module's file with the time and size that its import has recorded, as PEP 552 describes."""
+    try:
+        status = os.stat(vars(module)["__file__"])
+        with open(getattr(module.__spec__, "cached", None) or "", "r+b") as file:  # Python renews only a writable one
+            flags, seconds, size = struct.unpack("<4x3I", file.read(16))
+    except (OSError, struct.error):
+        return False
+    return not sys.dont_write_bytecode and not flags and (seconds, size) != (int(status.st_mtime), status.st_size)
+
+
+@functools.cache
+def codes_in(file: str, _version: Version) -> set[types.CodeType]:
+    try:
+        return set(codes_within(compile(Path(file).read_bytes(), file, "exec", dont_inherit=True)))
+    except (OSError, SyntaxError):
+        return set()
 
 
 @functools.cache

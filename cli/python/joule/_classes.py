@@ -11,7 +11,7 @@ import re
 import sys
 import sysconfig
 import types
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -179,8 +179,9 @@ def signature_of(function: Any, follows_wrappers: bool = True) -> inspect.Signat
     return inspect.signature(function, follow_wrapped=follows_wrappers or not hasattr(function, "__code__"), **LAZY)
 
 
-def names_in(code: types.CodeType) -> Iterator[str]:
-    yield from code.co_names + code.co_freevars
-    for constant in code.co_consts:
-        if isinstance(constant, types.CodeType):
-            yield from names_in(constant)
+def codes_within(code: types.CodeType) -> list[types.CodeType]:
+    return [code, *(one for inner in code.co_consts if inspect.iscode(inner) for one in codes_within(inner))]
+
+
+def names_in(code: types.CodeType) -> set[str]:
+    return {name for one in codes_within(code) for name in one.co_names + one.co_freevars}

@@ -17,6 +17,7 @@ from ._calls import Call, in_thread
 from ._classes import annotations_of, has_only_attributes, signature_of
 from ._deploy import deploy
 from ._flags import check_names
+from ._globals import watch_value
 from ._options import DeployOptions, MapOptions
 from ._origins import REMOTE_METHODS
 from ._output import warn
@@ -97,11 +98,12 @@ def check_options(options: Mapping[str, object], kind: Any = MapOptions) -> None
 class Function(Generic[P, R]):
     """A function that can run on workers. An ordinary call runs it here."""
 
-    def __init__(self, local: Callable[P, R], pool: Pool, method: str = ""):
+    def __init__(self, local: Callable[P, R], pool: Pool, method: str = "", instance: Instance | None = None):
         functools.update_wrapper(self, local, updated=())
         self._local = local
         self._pool = pool
         self._method = method
+        self._instance = instance
         self._signature = signature_of(local, follows_wrappers=False)
         inner = vars(local)["__wrapped__"] if method else local  # a decorator may collect the items
         self._yields = inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner)
@@ -125,7 +127,7 @@ class Function(Generic[P, R]):
 
     def _call(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call:
         self._signature.bind(*args, **kwargs)
-        self._check_result_type()
+        self._check()
         if writes_volume(self._pool.environment.options):
             return AttachedCall(self._pool, request_of(args, kwargs, self._method, function=self._local))
         return Call(self._pool, request_of(args, kwargs, self._method, self._yields, function=self._local))
@@ -133,7 +135,7 @@ class Function(Generic[P, R]):
     def spawn(self, /, *args: P.args, **kwargs: P.kwargs) -> FunctionCall[R]:
         """Start the call as a detached run, which goes on after Python has ended. joule.call(name) finds it again."""
         self._signature.bind(*args, **kwargs)
-        self._check_result_type()
+        self._check()
         return spawn(self._pool, request_of(args, kwargs, self._method, function=self._local))
 
     def deploy(
@@ -143,6 +145,8 @@ class Function(Generic[P, R]):
 
         Each task calls the function with the arguments in `warm_up` before it serves. If that fails, the deploy fails.
         """
+        if self._instance:
+            self._instance._warn_of_changes()
         request = Request("", {})
         if options.get("schedule"):
             self._signature.bind()
@@ -169,10 +173,12 @@ class Function(Generic[P, R]):
     def with_options(self, **options: Unpack[CallOptions]) -> Function[P, R]:
         """Return the function with these options in place of the decorator's."""
         check_options(options, CallOptions)
-        return Function(self._local, self._pool.with_options(options), self._method)
+        return Function(self._local, self._pool.with_options(options), self._method, self._instance)
 
-    def _check_result_type(self) -> None:
-        """Refuse to train a model that couldn't come back."""
+    def _check(self) -> None:
+        """Refuse to train a model that couldn't come back, and warn if an instance's changes stay here."""
+        if self._instance:
+            self._instance._warn_of_changes()
         kind = annotations_of(self._local).get("return")
         if inspect.isclass(kind) and hasattr(kind, "state_dict") and not has_only_attributes(kind):
             raise TypeError(f"a result of type {kind.__name__} can't be sent: return its state_dict()")
@@ -210,7 +216,7 @@ class Function(Generic[P, R]):
     ) -> Iterator[R]:
         """Like map(), but each row has the arguments of one call."""
         check_options(options)
-        self._check_result_type()
+        self._check()
         merged = {**self._pool.environment.options, **options}
         refuse_resume(merged)
         if merged.get("check") and (stream or not ordered):
@@ -236,10 +242,10 @@ class Class:
         self._pools: dict[str, Pool] = {}
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Instance:
-        signature_of(self._local).bind(*args, **kwargs)
+        arguments = signature_of(self._local).bind(*args, **kwargs)
         constructor = request_of(args, kwargs, function=inspect.getattr_static(self._local, "__init__"))
         pool = self._pools.setdefault(constructor.line, Pool(self._local, self._environment, constructor))
-        return Instance(self._local, functools.cache(lambda: self._local(*args, **kwargs)), pool)
+        return Instance(self._local, arguments, pool)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(vars(self).get("_local"), name)
@@ -257,12 +263,24 @@ class Class:
 class Instance:
     """Its methods are Functions. The constructor runs on this machine only if the instance is used here."""
 
-    __slots__ = ("_kind", "_local", "_pool")  # an attribute that is set here would not reach the workers
+    __slots__ = ("_checks", "_kind", "_local", "_pool")  # an attribute that is set here would not reach the workers
 
-    def __init__(self, kind: type, local: Callable[[], object], pool: Pool):
+    def __init__(self, kind: type, given: inspect.BoundArguments, pool: Pool):
         self._kind = kind
-        self._local = local
+        self._local = functools.cache(lambda: self._construct(given))
         self._pool = pool
+        self._checks = {f"{kind.__name__}'s argument {name}": watch_value(one) for name, one in given.arguments.items()}
+
+    def _construct(self, given: inspect.BoundArguments) -> object:
+        local = self._kind(*given.args, **given.kwargs)
+        self._checks[f"an instance of {self._kind.__name__}"] = watch_value(local)
+        return local
+
+    def _warn_of_changes(self) -> None:
+        for subject, is_unchanged in list(self._checks.items()):
+            if not is_unchanged():
+                self._checks.pop(subject, None)
+                warn(f"workers run the constructor as it was called, so they miss any changes to {subject}")
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith(("__", "_ipython_", "_repr_")):  # a notebook's probes must not load a model
@@ -287,4 +305,4 @@ class Instance:
             return getattr(self._local(), name)(*args, **kwargs)
 
         call.__signature__ = signature_of(bound, follows_wrappers=False)  # type: ignore[attr-defined]
-        return Function(call, self._pool, name)
+        return Function(call, self._pool, name, self)

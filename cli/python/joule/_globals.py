@@ -81,6 +81,14 @@ def watch_content(packed: Packed) -> Callable[[], bool]:
     return lambda: dump() == before
 
 
+def watch_value(value: object) -> Callable[[], bool]:
+    """Like watch_content. A value that is too large or can't be pickled may always have changed."""
+    try:
+        return watch_content(Packed({"": value}, limit=WATCHED_BYTES_MAX))
+    except TypeError:
+        return lambda: False
+
+
 class Global:
     """A global of a script or notebook. With `by_value`, it is a function whose definition doesn't run again."""
 

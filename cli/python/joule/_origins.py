@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._classes import is_ours, is_own, is_record, unwrap
+from ._classes import codes_within, is_ours, is_own, is_record, unwrap
 
 ANY_VARIABLE = "*"
 ENVIRONMENT = re.compile(r"os\.(environb?|getenvb?|path\.expandvars)\b")
@@ -282,13 +282,9 @@ def lines_of(code: types.CodeType) -> list[str]:
     for cell in reversed(history_of(vars(sys.modules["__main__"])) if code.co_filename == "<timed exec>" else []):
         with contextlib.suppress(SyntaxError):  # such a cell hasn't run
             flags = code.co_flags & __future__.annotations.compiler_flag
-            if has_code(compile(cell, code.co_filename, "exec", flags, dont_inherit=True), code):
+            if code in codes_within(compile(cell, code.co_filename, "exec", flags, dont_inherit=True)):
                 return cell.splitlines(keepends=True)
     return inspect.findsource(code)[0]
-
-
-def has_code(outer: types.CodeType, code: types.CodeType) -> bool:
-    return outer == code or any(has_code(inner, code) for inner in outer.co_consts if inspect.iscode(inner))
 
 
 def progress_of(namespace: dict[str, Any]) -> int:

@@ -25,8 +25,8 @@ def show(text: str, stream: str = "stderr") -> None:
 
 
 @functools.lru_cache(maxsize=1000)
-def warn(text: str) -> None:
-    """Say something once. It is no Python warning, because many programs turn those off."""
+def warn(text: str, _version: object = None) -> None:
+    """Say something once for each version of its subject. It is no Python warning, since programs turn those off."""
     show(f"{WARNING}{harmless(text)}\n")
 
 

@@ -89,6 +89,7 @@ class ModuleWriter:
             for owner, name in self._attributes:
                 self._put(Attribute(owner, name, variables, name in assigned))
             self._bind_hints()
+        self.functions = self._attributes.functions
         self.checks += [watch(vars(owner), name) for (_, name), owner in self._attributes.seen.items()]
 
     def _add(self, name: str, text: str, **more: Any) -> None:
