@@ -215,3 +215,13 @@ def test_each_usual_exception_keeps_its_class() -> None:
     for key, kind in (BUILT_IN_EXCEPTIONS | {key_of(kind): kind for kind in named}).items():
         if not issubclass(kind, UNFIT):
             assert isinstance(error_of({"error": "text", "exception": {"classes": [key]}}, {}), kind)
+
+
+def test_a_host_cannot_repeat_the_search_for_a_class(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each search reads all of the user's source. The next record searches again, since a cell may have run."""
+    searched: list[str] = []
+    monkeypatch.setattr("joule._results.named_exception", searched.append)
+    record = {"output": [{"$exception": [["builtins:KeyError"], {}]}] * 100}
+    for _ in range(2):
+        assert len(result_of(record, {})) == 100
+    assert searched == ["builtins:KeyError"] * 2
