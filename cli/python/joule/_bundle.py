@@ -313,7 +313,7 @@ def version_of(path: Path | str) -> Version:
 def has_old_bytecode(module: types.ModuleType) -> bool:
     """Compare a module's file with the time and size that its import has recorded, as PEP 552 describes."""
     try:
-        status = os.stat(vars(module)["__file__"])
+        status = os.stat(vars(module)["__loader__"].path)
         with open(getattr(module.__spec__, "cached", None) or "", "r+b") as file:  # Python renews only a writable one
             flags, seconds, size = struct.unpack("<4x3I", file.read(16))
     except (OSError, struct.error):

@@ -30,7 +30,7 @@ def check(warnings: str, want: str) -> None:
         ("X = Y = 1\nall = np.zeros(4)\nwork.remote(all, all[1:])", "parts of an argument share memory"),
         ("all = np.zeros((4, 2))\nX, Y = all[:, 0], all[:, 1]\nwork.remote()", ""),
         ("X = Y = np.zeros(4)\nwork.remote(X.copy())", ""),
-        ("import pandas\nX = pandas.DataFrame({'a': [1, 2]})\nY = X['a']\nwork.remote(X['a'])", ""),
+        ("import pandas\nX = pandas.DataFrame({'a': [1, 2]})\nY = X['a']\nwork.remote(Y + 1)", ""),
     ],
 )
 def test_arrays_that_share_memory(script: str, want: str) -> None:
