@@ -132,16 +132,18 @@ func TestM20_AnOpenWithdrawalShieldsNothingFromAFine(t *testing.T) {
 		"s147 e490 Y147 L125":                     "S147 L125",
 		"j1470 f490 X1000 X1000 X1000 Y1470 L125": "J1470 L125",
 	} {
-		var got [2]wealth
-		for i, events := range []string{script, same} {
-			s := newTrader(t)
-			s.playAll("L1000 L1000 L1000 " + events)
-			s.l = throughSnapshot(t, s.l)
-			s.wait(8)
-			got[i] = s.payable()
-		}
-		if !got[0].isNear(got[1]) {
-			t.Errorf("%s leaves %+v payable, but %q leaves %+v", script, got[0], same, got[1])
+		for _, revision := range []ledger.Revision{ledger.RevisionClaims, ledger.RevisionLast} {
+			var got [2]wealth
+			for i, events := range []string{script, same} {
+				s := newTraderAt(t, revision)
+				s.playAll("L1000 L1000 L1000 " + events)
+				s.l = throughSnapshot(t, s.l)
+				s.wait(8)
+				got[i] = s.payable()
+			}
+			if !got[0].isNear(got[1]) {
+				t.Errorf("revision %d: %s leaves %+v payable, but %q leaves %+v", revision, script, got[0], same, got[1])
+			}
 		}
 	}
 }

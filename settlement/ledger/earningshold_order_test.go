@@ -116,6 +116,18 @@ func (s *trader) payableOverTime(steps []string) (seen []wealth) {
 	return seen
 }
 
+func TestM18_ACorrectionOfReleasedEarningsPaysForNoOtherCardsChargeback(t *testing.T) {
+	s := newTrader(t)
+	leases := s.threeCards()
+	s.must(s.correction(leases[2], 245*joule))
+	s.must(&ledger.RestrictPayouts{Customer: "acme", Ref: ledger.EarningsRefPrefix + "west-dc"}) // releases all holds
+	before := s.payable()
+	s.chargeBack("card1", 50)
+	if held := before.claimUSD - s.payable().claimUSD; held != 49*usd {
+		t.Errorf("the chargeback holds %d nUSD, want the 49 USD that its card has paid the supplier", held)
+	}
+}
+
 func TestM18_CorrectionsAndFinesCommuteWithTheCustomersPayments(t *testing.T) {
 	for first, second := range map[string]string{
 		"correct0 transfer transfer":                                  "transfer transfer correct0",

@@ -3,7 +3,9 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -68,4 +70,41 @@ func TestTheSeedChoosesTheSample(t *testing.T) {
 	if slices.Equal(names(1)[:5], names(2)[:5]) {
 		t.Error("two seeds give the same sample")
 	}
+}
+
+// A renamed test would leave its fault unnoticed, and only a sample of the faults runs in each turn.
+func TestFaultsNameTestsThatExist(t *testing.T) {
+	mutants, err := parse(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range mutants {
+		for _, args := range m.tests {
+			run := slices.Index(args, "-run")
+			dir := slices.IndexFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "./") })
+			if run < 0 {
+				continue
+			}
+			topLevel, _, _ := strings.Cut(args[run+1], "/")
+			if !slices.ContainsFunc(testsIn(t, args[dir]), regexp.MustCompile(topLevel).MatchString) {
+				t.Errorf("%s: %s has no test that matches %s", m.name, args[dir], topLevel)
+			}
+		}
+	}
+}
+
+var testFunction = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)`)
+
+func testsIn(t *testing.T, dir string) (names []string) {
+	files, _ := filepath.Glob(filepath.Join("..", "..", dir, "*_test.go")) // the pattern is valid
+	for _, file := range files {
+		src, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, match := range testFunction.FindAllSubmatch(src, -1) {
+			names = append(names, string(match[1]))
+		}
+	}
+	return names
 }
