@@ -2,13 +2,16 @@
 
 import ast
 import contextlib
+import functools
 import inspect
 import io
 import marshal
 import math
 import os
 import re
+import sys
 import types
+import zlib
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +27,7 @@ from ._origins import (
     Scope,
     loaded_names,
     local_names,
+    progress_of,
     scope_around,
     scope_of,
 )
@@ -82,11 +86,26 @@ def watch_content(packed: Packed) -> Callable[[], bool]:
 
 
 def watch_value(value: object) -> Callable[[], bool]:
-    """Like watch_content. A value that is too large or can't be pickled may always have changed."""
-    try:
+    """Like watch_content. A value that is large or can't be pickled is compared once for each statement."""
+    with contextlib.suppress(TypeError):
         return watch_content(Packed({"": value}, limit=WATCHED_BYTES_MAX))
+    before = checksums_of(value)
+    is_unchanged_at = functools.lru_cache(maxsize=1)(lambda _: checksums_of(value) == before)
+    return lambda: is_unchanged_at(progress_of(vars(sys.modules["__main__"])))
+
+
+def checksums_of(value: object) -> list[int | None]:
+    """Return a value's checksum. If it has none, as when it holds a lock, return those of its attributes."""
+    if (whole := checksum_of(value)) is not None:
+        return [whole]
+    return [checksum_of(part) for part in getattr(value, "__dict__", {}).values()]
+
+
+def checksum_of(value: object) -> int | None:
+    try:
+        return zlib.crc32(Packed({"": value}, limit=AVOIDABLE_BYTES_MAX).data)
     except TypeError:
-        return lambda: False
+        return None
 
 
 class Global:

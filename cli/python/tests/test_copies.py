@@ -116,6 +116,17 @@ index = Index(words, limit=2)
         ("index.more.append('b')\nlist(index.size.map([1]))", "changes to an instance of Index"),
         ("index.lock()\nindex.size.with_options(max=1).remote()", "changes to an instance of Index"),
         ("index.size()\nindex.size.remote()\nindex.add.remote('b')\nindex.size.remote()", ""),
+        ("Index(['a' * 2**21]).size.remote()", ""),
+        ("large = Index([bytearray(2**21)])\nlarge.size()\nlarge.size.remote()", ""),
+        (
+            "class Locked(Index):\n  held = None\n  def __init__(self): self.lock()\n  def size(self): pass\n"
+            "index = joule.cls(**ON)(Locked)()\nindex.size()\nindex.size.remote()",
+            "",
+        ),
+        (
+            "words += ['a' * 2**21]\nlarge = Index(words)\nlarge.size.remote()\nwords.pop()\nlarge.size.remote()",
+            "words",
+        ),
     ],
 )
 def test_an_instance_that_has_changed_here(script: str, want: str) -> None:
