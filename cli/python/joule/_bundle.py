@@ -40,6 +40,8 @@ DATA_BYTES_MAX = 10 << 20
 PRIVATE = re.compile(r"secret|credential|passw|account|auth\b|tokens?\b|keys?\b|\.(env|pem|p12|log)$", re.IGNORECASE)
 TAKES_NAMES = re.compile(r"(join|joinpath|Path|open|Loader|getLogger)$")
 FILE_NAME = re.compile(r"\w[./]\w|\w/$")
+DOTTED = re.compile(r"[A-Za-z_]\w*([.:]\w+)+")
+ANY_MODULE = "<any module>"
 READS_VARIABLE = re.compile(r"""(?:environ\[|environ\.get\(|getenv\()\s*["'](\w+)""")
 OWN_VARIABLES = {"HOME", "PATH", "PWD", "TMPDIR", "HOSTNAME"}  # each machine has its own
 
@@ -79,6 +81,7 @@ class Bundle:
             self._add_imports(*read_code(text))
             source += text
         self._add_imports({re.split(r"[.:]", key)[0] for key in writer.definitions}, set())
+        self._add_named_modules(script.parent)
         self._add_data(settings["pip"], script.parent)
         self._refuse_secrets(source + json.dumps(settings), variables)
         self._files.update({f"joule/{path.name}": path for path in Path(__file__).parent.glob("*.py")})
@@ -142,6 +145,15 @@ class Bundle:
             self._imported.add(name)
             for location in own_locations(name):
                 self._add_module(name, location)
+
+    def _add_named_modules(self, script_directory: Path) -> None:
+        """Code that computes a module's name may import any that a text names, such as "models.small.Net"."""
+        if ANY_MODULE not in self._strings:
+            return
+        nodes = ast.walk(ast.Module(scope_of(vars(sys.modules["__main__"])).statements, []))
+        texts = self._strings | {str(node.value) for node in nodes if isinstance(node, ast.Constant)}
+        paths = [text for text in texts if DOTTED.fullmatch(text) and not os.path.exists(script_directory / text)]
+        self._add_imports({re.split(r"[.:]", path)[0] for path in paths}, set())
 
     def _add_module(self, name: str, location: Path) -> None:
         place = name if location.is_dir() else f"{name}.py"
@@ -279,7 +291,7 @@ def is_generated(directory: Path) -> bool:
 def read_code(source: str | bytes) -> tuple[set[str], set[str]]:
     """Return the top-level names that a module imports, and its strings that may be names of files or loggers.
 
-    The strings include the environment variables that it reads, as $NAME.
+    The strings include the environment variables that it reads, as $NAME, and ANY_MODULE for a computed import.
     """
     modules: set[str] = set()
     code = source if isinstance(source, str) else source.decode(errors="replace")
@@ -297,6 +309,8 @@ def read_code(source: str | bytes) -> tuple[set[str], set[str]]:
             case ast.Call(function, [ast.Constant(str(module)) | ast.JoinedStr([ast.Constant(str(module)), *_]), *_]):
                 if ast.unparse(function).endswith(("import_module", "__import__")):
                     modules.add(module)
+            case ast.Call(ast.Name("import_module" | "__import__") | ast.Attribute(attr="import_module")):
+                strings.add(ANY_MODULE)
             case ast.Constant(str(text)) if len(text) < 250 and FILE_NAME.search(text):
                 strings.add(text)
     return {module.partition(".")[0] for module in modules} - {""}, strings

@@ -237,3 +237,14 @@ def test_a_package_keeps_its_private_and_unnamed_files() -> None:
         "app/__init__.py",
         "app/words.txt",
     }
+
+
+@pytest.mark.parametrize(("body", "want"), [("n", set()), ("__import__(n)", {"steps.py"})])
+def test_only_a_computed_import_brings_the_modules_that_texts_name(body: str, want: set[str]) -> None:
+    script = f"NAMES = 'steps.run', 'user/login.json', 'other'\n@send\ndef work(n): {body}\nbundle(work)"
+    assert sent(bundle(script, dict.fromkeys(["steps.py", "login.py", "other.py"], ""))) == want
+
+
+def test_the_name_of_a_file_brings_no_module() -> None:
+    script = "NAME = 'login.json'\n@send\ndef work(n): __import__(n)\nbundle(work)"
+    assert not sent(bundle(script, {"login.py": "import json", "login.json": ""}))

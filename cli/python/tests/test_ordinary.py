@@ -26,7 +26,6 @@ A_RESULT_WOULD_NEED_A_PICKLE = [
     "notebook that fits on a worker and predicts on both sides",
 ]
 CODE_IS_NOT_FOUND = [
-    "classes chosen by a dotted path in config",
     "custom dataframe accessor",
 ]
 OUTCOMES = {
