@@ -153,7 +153,8 @@ class Bundle:
         nodes = ast.walk(ast.Module(scope_of(vars(sys.modules["__main__"])).statements, []))
         texts = self._strings | {str(node.value) for node in nodes if isinstance(node, ast.Constant)}
         paths = [text for text in texts if DOTTED.fullmatch(text) and not os.path.exists(script_directory / text)]
-        self._add_imports({re.split(r"[.:]", path)[0] for path in paths}, set())
+        private = {path for path in paths if path.count(".") == 1 and path.islower() and PRIVATE.search(path)}
+        self._add_imports({re.split(r"[.:]", path)[0] for path in paths if path not in private}, set())
 
     def _add_module(self, name: str, location: Path) -> None:
         place = name if location.is_dir() else f"{name}.py"

@@ -248,3 +248,8 @@ def test_only_a_computed_import_brings_the_modules_that_texts_name(body: str, wa
 def test_the_name_of_a_file_brings_no_module() -> None:
     script = "NAME = 'login.json'\n@send\ndef work(n): __import__(n)\nbundle(work)"
     assert not sent(bundle(script, {"login.py": "import json", "login.json": ""}))
+
+
+def test_the_name_of_a_private_file_brings_no_module_even_if_the_file_is_elsewhere() -> None:
+    script = "NAME = 'credentials.json'\n@send\ndef work(n): __import__(n)\nbundle(work)"
+    assert not sent(bundle(script, {"credentials.py": "KEY = 'of the laptop'"}))
