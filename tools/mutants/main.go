@@ -94,9 +94,9 @@ func run(ctx context.Context, out io.Writer, o options) error {
 			bad = append(bad, fmt.Errorf("%s: %w", m.name, err))
 			caught = "NOT CAUGHT: " + firstLine(err.Error())
 		}
-		fmt.Fprintf(out, "%3.0f s  %s: %s\n", time.Since(began).Seconds(), m.name, caught)
+		_, _ = fmt.Fprintf(out, "%3.0f s  %s: %s\n", time.Since(began).Seconds(), m.name, caught)
 	}
-	fmt.Fprintf(out, "%d of %d faults planted, %d caught\n", planted, len(mutants), planted-len(bad))
+	_, _ = fmt.Fprintf(out, "%d of %d faults planted, %d caught\n", planted, len(mutants), planted-len(bad))
 	return errors.Join(bad...)
 }
 
