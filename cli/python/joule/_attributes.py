@@ -24,22 +24,31 @@ class Attributes:
         self._words: set[str] = set()
         self._definitions: list[Any] = []  # those that can have attributes
         self._waiting: list[Any] = []
+        self._added: list[tuple[Any, str]] = []
         self._followed: dict[int, Any] = {}
         self.seen: dict[tuple[int, str], Any] = {}
         """The owner of each attribute that the code may read, also if it is missing now."""
         self.functions: list[types.FunctionType] = []
         """The user's functions that the code may call."""
+        self.modules: set[str] = set()
+        """The user's modules that the code may import."""
 
     def follow(self, definition: Any) -> None:
         if id(definition) not in self._followed:
             self._followed[id(definition)] = definition
             self._waiting.append(definition)
 
+    def add(self, module: types.ModuleType, name: str) -> None:
+        if is_own_module(module):
+            self._added += self._visit(module, [name])
+
     def has_more(self) -> bool:
-        return bool(self._waiting)
+        return bool(self._waiting or self._added)
 
     def __iter__(self) -> Iterator[tuple[Any, str]]:
         """Yield each attribute that has data. The caller may follow more definitions meanwhile."""
+        while self._added:
+            yield self._added.pop()
         while self._waiting:
             while self._waiting:
                 yield from self._read(self._waiting.pop())
@@ -63,6 +72,9 @@ class Attributes:
                 self.follow(value)
 
     def _read(self, definition: Any) -> Iterator[tuple[Any, str]]:
+        home = inspect.getmodule(definition) if inspect.ismodule(definition) or is_definition(definition) else None
+        if home and is_own_module(home):
+            self.modules.add(home.__name__)
         if is_own_module(definition):
             yield from self._visit(definition, [name for name in vars(definition) if not name.startswith("_")])
         elif inspect.isclass(definition) and is_own(definition.__module__):
@@ -111,6 +123,7 @@ class Attributes:
                 self.follow(value)
             modules.append(value)
         for module in filter(is_own_module, modules):  # the list grows by the submodules
+            self.modules.add(module.__name__)
             yield from self._visit(module, words)
             modules += [one for one in map(vars(module).get, words) if is_own_module(one) and one not in modules]
 

@@ -12,12 +12,12 @@ import re
 import sys
 import types
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ._classes import is_definition, unwrap
+from ._classes import is_definition, own_modules, unwrap
 from ._leaks import Variables, has_credential, has_whole, readable, refusal
 from ._origins import (
     ANY_VARIABLE,
@@ -27,6 +27,7 @@ from ._origins import (
     Scope,
     loaded_names,
     local_names,
+    name_filled_by,
     progress_of,
     scope_around,
     scope_of,
@@ -273,9 +274,15 @@ def comes_from(name: str, causes: str) -> str:
 class Attribute(Global):
     """A global of a module, or an attribute of a class or function. Unsent, it has what its code gives it."""
 
-    def __init__(self, owner: Any, name: str, variables: Variables, is_assigned: bool):
-        """With `is_assigned`, the script sets it, perhaps to the very value that it has here, such as "cpu"."""
-        self._is_assigned = is_assigned
+    def __init__(
+        self, owner: Any, name: str, variables: Variables, is_assigned: bool, reached: Collection[types.FunctionType]
+    ):
+        """With `is_assigned`, the script sets it, perhaps to the very value that it has here, such as "cpu".
+
+        `reached` has the functions that the worker may call.
+        """
+        self.is_assigned = is_assigned
+        self._reached = reached
         self.owner, self.name, self._name_at_home, self._variables = owner, name, name, variables
         self.key = str(name_of(owner))
         self.label = ".".join(filter(None, [*self.key.removeprefix("__main__:").split(":"), name]))
@@ -293,6 +300,8 @@ class Attribute(Global):
         if places and self._is_data() and not self._has_local_path():  # such as defaults from a file beside the module
             self.origin.probes -= places
         self._reason = self._reason_to_keep()
+        is_in_use = self._reason in (None, "")  # otherwise a warning says that changes stay here
+        self.checks = [watch_content(self.packed)] if self.packed and self.is_watched() and is_in_use else []
         if self._reason is not None:
             self.packed = None
 
@@ -311,15 +320,43 @@ class Attribute(Global):
             return ""
         if not self.packed:
             return self.why_not
-        if self.packed.has_generator and len(self._setters) == 1 and not self._is_assigned:
+        if self.packed.has_generator and len(self._setters) == 1 and not self.is_assigned:
             return f"it has a random generator, {SAME_NUMBERS}"
+        if (self._causes() or not self._is_data()) and self._is_loaded_on_first_use():
+            return "it is loaded on first use"
         if self._causes():
             is_unchanged = is_function or self._is_unchanged()
-            if is_unchanged and not self._is_assigned:
+            if is_unchanged and not self.is_assigned:
                 return ""
             if is_unchanged is None or not self._is_data():
                 return f"it comes from {self._causes()}"
         return f"it contains ${secret}" if (secret := self._secret_within()) else None
+
+    def _is_loaded_on_first_use(self) -> bool:
+        """Report whether only the worker's loaders set a module's global, and need no argument for that."""
+        if self.value is None or self.is_assigned or not inspect.ismodule(self.owner):
+            return False
+        reached = {function.__name__ for function in self._reached if function.__globals__ is vars(self.owner)}
+        setters = [
+            (function, setter)
+            for function in self._scope.local_functions
+            if self.name not in local_names(function)
+            for setter in self._scope.within(function).setters(self.name)
+            if ast.unparse(setter) != f"{self.name} = None"
+        ]
+        return bool(setters) and all(
+            function.name in reached
+            and name_filled_by(setter) == self.name
+            and not loaded_names(setter) & parameter_names(function)
+            for function, setter in setters
+        )
+
+    def parts(self) -> list[tuple[types.ModuleType, str]]:
+        """Return the modules' globals that lie within an unsent value. They may have changed since their import."""
+        if self._reason != "" or not self.objects:
+            return []
+        globals_ = [(module, *item) for module in own_modules() for item in vars(module).items()]
+        return [(module, name) for module, name, value in globals_ if id(value) in self.objects]
 
     def kept_because(self, reason: str) -> str:
         return f"each worker computes its own {self.label}, without the changes that were made here: {reason}"
@@ -358,6 +395,10 @@ def scope_of_attributes(owner: Any) -> Scope:
     defaults = [*node.args.defaults, *filter(None, node.args.kw_defaults)] if node else []
     source = f"__defaults__ = __kwdefaults__ = [{', '.join(map(ast.unparse, defaults))}]"
     return Scope(ast.parse(source).body, scope.namespace, scope)
+
+
+def parameter_names(function: Definition) -> set[str]:
+    return {node.arg for node in ast.walk(function) if isinstance(node, ast.arg)}
 
 
 def prepares_a_model(statement: ast.stmt) -> bool:

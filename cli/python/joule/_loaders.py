@@ -9,7 +9,7 @@ import sys
 from typing import Any
 
 from ._classes import is_own, namespace_of, signature_of, unwrap
-from ._origins import root_of
+from ._origins import name_filled_by, root_of
 from ._output import warn
 from ._source import global_names, look_up, read_definition
 
@@ -59,13 +59,7 @@ class Scope:
         defined["load"](*(self.known[name] for name in needed))
 
     def fills_global(self, node: ast.AST) -> bool:
-        match node:
-            case ast.If(
-                ast.Compare(ast.Name(name), [ast.Is()], [ast.Constant(None)]) | ast.UnaryOp(ast.Not(), ast.Name(name)),
-                orelse=[],
-            ):
-                return name in self._declared
-        return False
+        return name_filled_by(node) in self._declared
 
     def has_outer_effect(self, node: ast.AST) -> bool:
         """Report whether code sets something outside the function, or calls something there only for its effect."""

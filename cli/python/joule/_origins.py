@@ -376,6 +376,17 @@ def changed_names(node: ast.AST) -> frozenset[str]:
     return frozenset().union(*map(changed_names, ast.iter_child_nodes(node)))
 
 
+def name_filled_by(node: ast.AST) -> str | None:
+    """Return the name in a loader such as `if model is None:`, or None."""
+    match node:
+        case ast.If(
+            ast.Compare(ast.Name(name), [ast.Is()], [ast.Constant(None)]) | ast.UnaryOp(ast.Not(), ast.Name(name)),
+            orelse=[],
+        ):
+            return name
+    return None
+
+
 def root_of(node: ast.AST) -> str:
     while isinstance(node, ast.Attribute | ast.Subscript):
         node = node.value

@@ -91,6 +91,7 @@ class State:
         self._directory = Path(namespace["__file__"]).parent / STATE_DIR
         self._files = files
         self.loaded: dict[int, dict[str, Any]] = {}
+        self._first_label: dict[int, tuple[str, Any]] = {}  # by the ID of an object that an import has made
 
     def value(self, label: str, needs_same_versions: bool = False) -> Any:
         number = self._files[label]
@@ -99,6 +100,11 @@ class State:
                 self.loaded[number] = unpickle(file, label, needs_same_versions)
         return self.loaded[number][label]
 
+    def import_all(self, modules: list[str]) -> None:
+        for module in modules:
+            with contextlib.suppress(Exception):  # the code that needs the module reports this
+                importlib.import_module(module)
+
     def put(self, key: str, name: str, label: str, needs_same_versions: bool) -> None:
         """Set an attribute of a module, class or function, in place of what its code has made."""
         try:
@@ -106,10 +112,16 @@ class State:
             if name == "registry" and hasattr(owner, "dispatch"):
                 for kind, function in value.items():
                     owner.register(kind, function)
-            elif len(self.loaded[self._files[label]]) > 1 or not refill(vars(owner).get(name), value):
+            elif not self._refill(label, vars(owner).get(name), value):
                 setattr(unwrap(owner) if name.endswith("defaults__") else owner, name, value)
         except Exception as error:
             warn(f"{label} has the value that its code gives it on the worker, because {error}")
+
+    def _refill(self, label: str, old: Any, new: Any) -> bool:
+        """Names that shared an object at their import may have different values now, so only the first fills it."""
+        is_new_shared = len(self.loaded[self._files[label]]) > 1
+        first, _ = self._first_label.setdefault(id(old), (label, old))
+        return not is_new_shared and first == label and refill(old, new)
 
     def either(self, first: Callable[[], Any], second: Callable[[], Any], warning: str) -> Any:
         try:

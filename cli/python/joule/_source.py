@@ -86,14 +86,21 @@ class ModuleWriter:
         self._attributes.follow(target)
         self._define_all(dict(definitions), "an argument")
         while self._hints or self._attributes.has_more():
-            for owner, name in self._attributes:
-                self._put(Attribute(owner, name, variables, name in assigned))
+            for owner, name in list(self._attributes):
+                self._put(Attribute(owner, name, variables, name in assigned, self._attributes.functions))
             self._bind_hints()
+        self._import_before_values()
         self.functions = self._attributes.functions
         self.checks += [watch(vars(owner), name) for (_, name), owner in self._attributes.seen.items()]
 
     def _add(self, name: str, text: str, **more: Any) -> None:
         self.statements.append(Statement(name, text, **more))
+
+    def _import_before_values(self) -> None:
+        """The caller's values have the effects of its imports. A later import would register a plugin a second time."""
+        if self.sent_attributes:
+            imports = Statement("", f"{STATE}.import_all({sorted(self._attributes.modules)})")
+            self.statements = sorted([imports, *self.statements], key=lambda one: not one.is_setting)
 
     def _define_all(self, definitions: dict[str, Any], user: str) -> set[str]:
         """Add the code that a value names, and return the names that this code uses in the module."""
@@ -201,14 +208,16 @@ class ModuleWriter:
         """Add a value for something that the worker's own imports and definitions have set before."""
         self.objects[known.label] = known.objects
         self.warnings += known.warnings()
+        self.checks += known.checks
         if known.packed is None:
+            for module, name in known.parts():
+                self._attributes.add(module, name)
             return
-        self.checks += [watch_content(known.packed)] if known.is_watched() else []
         text = f"{STATE}.put({known.key!r}, {known.name!r}, {known.label!r}, {known.can_be_made_anew()})"
         with self._attempt():
             owner = set() if inspect.ismodule(known.owner) else self._define_all({known.key: known.owner}, known.label)
             self._define_all(known.packed.definitions, known.label)
-            self._add("", text, needs=owner, packed=known.packed, is_value=True)
+            self._add("", text, needs=owner, packed=known.packed, is_value=True, is_setting=known.is_assigned)
             self.sent_attributes.add(known.name)
             return
         self.warnings.append(known.kept_because("its functions use something that can't be sent"))
