@@ -43,7 +43,12 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	for i, m := range servers[1:] {
 		m.run("joule server join "+first.run(fmt.Sprintf("joule server invite s%d --address %s", i+2, m.ip), token), "")
 	}
-	host.run("joule join "+first.run("joule invite --supplier home-lab --create-supplier --cpu 0.04 --memory 0.005", token), "earned")
+	hasRuns := release == "0.7"
+	invite, join := "joule invite --supplier home-lab --create-supplier --cpu 0.04 --memory 0.005", "joule join "
+	if hasRuns {
+		invite, join = invite+" --registry "+heldRegistry, join+"--allow-private "
+	}
+	host.run(join+first.run(invite, token), "earned")
 	writeWebImage(t, host.root+webImage)
 	host.run(asCustomer+"joule login "+first.run("joule customer invite acme --deposit 20 --ref pay_1", token), "acme")
 	r := &region{servers: servers, host: host, otherHost: host}
@@ -54,6 +59,11 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	}
 	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name web --port 8080", "")
 	r.awaitAnswer("web")
+	var image heldImage
+	if hasRuns {
+		r.leaveRunsWaiting()
+		image = n.serveHeldImage(t, host.root+shellImage)
+	}
 	before := r.tasks()
 	awaitServers := func() { first.await("joule status", "3 of 3 servers healthy") }
 
@@ -68,7 +78,14 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	if release == "0.4" {
 		first.await("joule status", "1 host isn't protected")
 	}
+	if hasRuns {
+		r.beginStart(image)
+	}
 	host.upgrade("joule-host", number)
+	if hasRuns {
+		image.release()
+		r.wantRunsWaiting()
+	}
 	host.await("joule doctor", "follows no task's links")
 	// New tasks get the package's runc, and the running ones still need Debian's.
 	host.run("apt-get autoremove -y -q; joule doctor", `ok +runc: version [\d.]+ runs`)
@@ -89,6 +106,9 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	r.keepsTasks(before, "the upgrade")
 	if hasVolumes {
 		r.endWriter()
+	}
+	if hasRuns {
+		r.wantEachRunOnce()
 	}
 	host.run(asCustomer+"joule deploy docker-archive:"+webImage+" --name fresh --port 8080", "")
 	r.awaitAnswer("fresh")

@@ -40,7 +40,7 @@ func (r *region) startWriter() {
 
 // endWriter wants all numbers, from one attempt. A run of the new release must then continue the volume.
 func (r *region) endWriter() {
-	r.host.run("cd /var/lib/joule-nomad/alloc/*/main/local; touch end", "")
+	r.host.run("for dir in /var/lib/joule-nomad/alloc/*/main/local; do touch $dir/end; done", "")
 	r.host.Log(r.host.run(asCustomer+"joule wait writer || code=$?; "+asCustomer+"joule logs writer; exit $code", ".*"))
 	r.host.run(asCustomer+"joule run --cpu 100 --volume work:/work docker-archive:"+shellImage+" cp /work/numbers /work/copy", "")
 	r.host.run(asCustomer+"joule volume get work late; seq $(cat late/last) | cmp - late/copy && wc -l <late/copy", `(?m)^\d\d+$`)

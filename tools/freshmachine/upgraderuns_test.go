@@ -1,0 +1,102 @@
+package freshmachine
+
+import (
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/joulecloud/joule/internal/testkit"
+)
+
+const (
+	heldRegistry = "10.77.0.254:5000"
+	// training fails in its first run. The second one succeeds only if it finds the first one's /out.
+	training = `joule run --cpu 100 --checkpoint state --out results docker-archive:` + shellImage +
+		` sh -c 'echo step >>/out/log; echo step >>/checkpoint/steps; [ $(wc -l </out/log) = 2 ]'`
+)
+
+// heldImage is an image whose layer doesn't arrive until release is called. A task with it is starting for that long.
+type heldImage struct {
+	requested <-chan struct{}
+	release   func()
+}
+
+func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
+	image := testkit.Must(tarball.ImageFromPath(archive, nil))
+	layer := testkit.Must(testkit.Must(image.Layers())[0].Digest()).String()
+	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	onLoopback := httptest.NewServer(store)
+	defer onLoopback.Close()
+	address := testkit.Must(url.Parse(onLoopback.URL)).Host
+	testkit.NoError(t, remote.Write(testkit.Must(name.ParseReference(address+"/shell:1")), image))
+
+	requested, released := make(chan struct{}), make(chan struct{})
+	noteRequest := sync.OnceFunc(func() { close(requested) })
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, layer) {
+			noteRequest()
+			<-released
+		}
+		store.ServeHTTP(w, r)
+	}))
+	testkit.NoError(t, server.Listener.Close())
+	server.Listener = testkit.Must(n.listen(heldRegistry))
+	server.Start()
+	held := heldImage{requested, sync.OnceFunc(func() { close(released) })}
+	t.Cleanup(server.Close)
+	t.Cleanup(held.release)
+	return held
+}
+
+// leaveRunsWaiting submits a run that waits for memory, and one that waits for the writer's volume. It also leaves an
+// unfinished run in a local checkpoint.
+func (r *region) leaveRunsWaiting() {
+	r.host.run("! "+asCustomer+training+" && cat results/log", "step")
+	const large = "--cpu 100 --memory $(awk '/^MemTotal/ { print int($2 * 0.55 / 1024) }' /proc/meminfo)"
+	r.detach("large", large, "until [ -e /local/end ]; do sleep 1; done")
+	r.host.await(asCustomer+"joule runs large", "running")
+	r.detach("needs-room", large, "true")
+	r.detach("needs-volume", "--cpu 100 --volume work:/work", "test -e /work/last")
+	r.wantRunsWaiting()
+}
+
+func (r *region) detach(name, flags, script string) {
+	r.host.run(fmt.Sprintf("%sjoule run --detach --name %s %s docker-archive:%s sh -c 'echo has-run; %s'", asCustomer, name, flags, shellImage, script), "")
+}
+
+func (r *region) wantRunsWaiting() {
+	for _, run := range []string{"needs-room", "needs-volume"} {
+		r.host.await(asCustomer+"joule runs", run+`[^\n]* waiting `)
+	}
+}
+
+// beginStart returns once the host is downloading a new run's image.
+func (r *region) beginStart(image heldImage) {
+	r.host.run(asCustomer+"joule run --detach --name starting --cpu 100 "+heldRegistry+"/shell:1 echo has-run", "")
+	select {
+	case <-image.requested:
+	case <-time.After(2 * time.Minute):
+		r.host.Fatalf("the host hasn't asked for the image:\n%s", r.host.run(asCustomer+"joule runs starting", ".*"))
+	}
+}
+
+// wantEachRunOnce follows the end of the runs that the others have waited for.
+func (r *region) wantEachRunOnce() {
+	for _, run := range []string{"large", "needs-room", "needs-volume", "starting"} {
+		r.host.Log(r.host.run(asCustomer+"joule wait "+run, ".*"))
+		r.host.run(asCustomer+"joule logs "+run+" | grep -c has-run", `(?m)^1$`)
+	}
+	r.host.run(asCustomer+training, "")
+}
