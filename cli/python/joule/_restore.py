@@ -102,7 +102,7 @@ class State:
 
     def import_all(self, modules: list[str]) -> None:
         for module in modules:
-            with contextlib.suppress(Exception):  # the code that needs the module reports this
+            with contextlib.suppress(Exception, SystemExit):  # the code that needs the module reports this
                 importlib.import_module(module)
 
     def put(self, key: str, name: str, label: str, needs_same_versions: bool) -> None:

@@ -99,7 +99,7 @@ class ModuleWriter:
     def _import_before_values(self) -> None:
         """The caller's values have the effects of its imports. A later import would register a plugin a second time."""
         if self.sent_attributes:
-            imports = Statement("", f"{STATE}.import_all({sorted(self._attributes.modules)})")
+            imports = Statement("", f"{STATE}.import_all({list(dict.fromkeys(self._attributes.modules))})")
             self.statements = sorted([imports, *self.statements], key=lambda one: not one.is_setting)
 
     def _define_all(self, definitions: dict[str, Any], user: str) -> set[str]:
