@@ -269,11 +269,14 @@ class Instance:
         self._kind = kind
         self._local = functools.cache(lambda: self._construct(given))
         self._pool = pool
-        self._checks = {f"{kind.__name__}'s argument {name}": watch_value(one) for name, one in given.arguments.items()}
+        self._checks = {
+            f"{kind.__name__}'s argument {name}": watch_value(one, self._local.cache_info)
+            for name, one in given.arguments.items()
+        }
 
     def _construct(self, given: inspect.BoundArguments) -> object:
         local = self._kind(*given.args, **given.kwargs)
-        self._checks[f"an instance of {self._kind.__name__}"] = watch_value(local)
+        self._checks[f"an instance of {self._kind.__name__}"] = watch_value(local, self._local.cache_info)
         return local
 
     def _warn_of_changes(self) -> None:

@@ -86,13 +86,13 @@ def watch_content(packed: Packed) -> Callable[[], bool]:
     return lambda: dump() == before
 
 
-def watch_value(value: object) -> Callable[[], bool]:
-    """Like watch_content. A value that is large or can't be pickled is compared once for each statement."""
+def watch_value(value: object, uses: Callable[[], object]) -> Callable[[], bool]:
+    """Like watch_content. A large or unpicklable value is compared once per statement, and when `uses()` changes."""
     with contextlib.suppress(TypeError):
         return watch_content(Packed({"": value}, limit=WATCHED_BYTES_MAX))
     before = checksums_of(value)
-    is_unchanged_at = functools.lru_cache(maxsize=1)(lambda _: checksums_of(value) == before)
-    return lambda: is_unchanged_at(progress_of(vars(sys.modules["__main__"])))
+    is_unchanged_at = functools.lru_cache(maxsize=1)(lambda *_: checksums_of(value) == before)
+    return lambda: is_unchanged_at(progress_of(vars(sys.modules["__main__"])), uses())
 
 
 def checksums_of(value: object) -> list[int | None]:

@@ -127,6 +127,11 @@ index = Index(words, limit=2)
             "words += ['a' * 2**21]\nlarge = Index(words)\nlarge.size.remote()\nwords.pop()\nlarge.size.remote()",
             "words",
         ),
+        (
+            "large = Index(['a' * 2**21])\ndef main():\n  large.size()\n  large.size.remote()\n"
+            "  large.add('b')\n  large.size.remote()\nmain()",
+            "changes to an instance of Index",
+        ),
     ],
 )
 def test_an_instance_that_has_changed_here(script: str, want: str) -> None:
