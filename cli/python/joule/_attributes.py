@@ -39,8 +39,7 @@ class Attributes:
             self._waiting.append(definition)
 
     def add(self, module: types.ModuleType, name: str) -> None:
-        if is_own_module(module):
-            self._added += self._visit(module, [name])
+        self._added += self._visit(module, [name])
 
     def has_more(self) -> bool:
         return bool(self._waiting or self._added)

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from ._attributes import is_own_module
 from ._classes import is_definition, own_modules, unwrap
 from ._leaks import Variables, has_credential, has_whole, readable, refusal
 from ._origins import (
@@ -355,8 +356,10 @@ class Attribute(Global):
         """Return the modules' globals that lie within an unsent value. They may have changed since their import."""
         if self._reason != "" or not self.objects:
             return []
-        globals_ = [(module, *item) for module in own_modules() for item in vars(module).items()]
-        return [(module, name) for module, name, value in globals_ if id(value) in self.objects]
+        modules = filter(is_own_module, own_modules())
+        globals_ = [(module, *item) for module in modules for item in vars(module).items()]
+        first_names = {id(value): (module, name) for module, name, value in reversed(globals_)}
+        return [place for key, place in first_names.items() if key in self.objects]
 
     def kept_because(self, reason: str) -> str:
         return f"each worker computes its own {self.label}, without the changes that were made here: {reason}"
