@@ -81,7 +81,7 @@ class Bundle:
             self._add_imports(*read_code(text))
             source += text
         self._add_imports({re.split(r"[.:]", key)[0] for key in writer.definitions}, set())
-        self._add_named_modules(script.parent)
+        self._add_named_modules()
         self._add_data(settings["pip"], script.parent)
         self._refuse_secrets(source + json.dumps(settings), variables)
         self._files.update({f"joule/{path.name}": path for path in Path(__file__).parent.glob("*.py")})
@@ -146,15 +146,14 @@ class Bundle:
             for location in own_locations(name):
                 self._add_module(name, location)
 
-    def _add_named_modules(self, script_directory: Path) -> None:
+    def _add_named_modules(self) -> None:
         """Code that computes a module's name may import any that a text names, such as "models.small.Net"."""
         if ANY_MODULE not in self._strings:
             return
         nodes = ast.walk(ast.Module(scope_of(vars(sys.modules["__main__"])).statements, []))
         texts = self._strings | {str(node.value) for node in nodes if isinstance(node, ast.Constant)}
-        paths = [text for text in texts if DOTTED.fullmatch(text) and not os.path.exists(script_directory / text)]
-        private = {path for path in paths if path.count(".") == 1 and path.islower() and PRIVATE.search(path)}
-        self._add_imports({re.split(r"[.:]", path)[0] for path in paths if path not in private}, set())
+        paths = [re.split(r"[.:]", text)[:2] for text in texts if DOTTED.fullmatch(text)]
+        self._add_imports({module for module, name in paths if defines(module, name)}, set())
 
     def _add_module(self, name: str, location: Path) -> None:
         place = name if location.is_dir() else f"{name}.py"
@@ -268,6 +267,18 @@ def own_locations(name: str) -> list[Path]:
     else:
         locations = list(filter(os.path.isdir, spec.submodule_search_locations))
     return [Path(location).absolute() for location in locations if not is_installed(location)]
+
+
+def defines(module: str, name: str) -> bool:
+    """Report whether one of the user's modules has a name. So "upload.csv" is a file, even beside upload.py."""
+    for location in own_locations(module):
+        code = location / "__init__.py" if location.is_dir() else location
+        if (location / name).is_dir() or (location / f"{name}.py").is_file():
+            return True
+        definition = rf"(?m)^((async )?def|class|from \S+ import .*?) ?\b{name}\b|^{name} *[:=]"
+        if code.is_file() and re.search(definition, code.read_text(errors="replace")):
+            return True
+    return False
 
 
 def split_names(encoded: str) -> list[str]:

@@ -242,14 +242,10 @@ def test_a_package_keeps_its_private_and_unnamed_files() -> None:
 @pytest.mark.parametrize(("body", "want"), [("n", set()), ("__import__(n)", {"steps.py"})])
 def test_only_a_computed_import_brings_the_modules_that_texts_name(body: str, want: set[str]) -> None:
     script = f"NAMES = 'steps.run', 'user/login.json', 'other'\n@send\ndef work(n): {body}\nbundle(work)"
-    assert sent(bundle(script, dict.fromkeys(["steps.py", "login.py", "other.py"], ""))) == want
+    assert sent(bundle(script, dict.fromkeys(["steps.py", "login.py", "other.py"], "run = json = 1"))) == want
 
 
-def test_the_name_of_a_file_brings_no_module() -> None:
-    script = "NAME = 'login.json'\n@send\ndef work(n): __import__(n)\nbundle(work)"
-    assert not sent(bundle(script, {"login.py": "import json", "login.json": ""}))
-
-
-def test_the_name_of_a_private_file_brings_no_module_even_if_the_file_is_elsewhere() -> None:
-    script = "NAME = 'credentials.json'\n@send\ndef work(n): __import__(n)\nbundle(work)"
-    assert not sent(bundle(script, {"credentials.py": "KEY = 'of the laptop'"}))
+@pytest.mark.parametrize("name", ["login.json", "login.csv", "login.tar.gz", "data.csv"])
+def test_the_name_of_a_file_brings_no_module(name: str) -> None:
+    script = f"NAME = {name!r}\n@send\ndef work(n): __import__(n)\nbundle(work)"
+    assert not sent(bundle(script, {"login.py": "import csv, json", "data/__init__.py": "import csv"}))
