@@ -30,8 +30,6 @@ class Attributes:
         """The owner of each attribute that the code may read, also if it is missing now."""
         self.functions: list[types.FunctionType] = []
         """The user's functions that the code may call."""
-        self.modules: list[str] = []
-        """The user's modules that the code may import, in the order in which it reaches them."""
 
     def follow(self, definition: Any) -> None:
         if id(definition) not in self._followed:
@@ -71,9 +69,6 @@ class Attributes:
                 self.follow(value)
 
     def _read(self, definition: Any) -> Iterator[tuple[Any, str]]:
-        home = inspect.getmodule(definition) if inspect.ismodule(definition) or is_definition(definition) else None
-        if home and is_own_module(home):
-            self.modules.append(home.__name__)
         if is_own_module(definition):
             yield from self._visit(definition, [name for name in vars(definition) if not name.startswith("_")])
         elif inspect.isclass(definition) and is_own(definition.__module__):
@@ -122,7 +117,6 @@ class Attributes:
                 self.follow(value)
             modules.append(value)
         for module in filter(is_own_module, modules):  # the list grows by the submodules
-            self.modules.append(module.__name__)
             yield from self._visit(module, words)
             modules += [one for one in map(vars(module).get, words) if is_own_module(one) and one not in modules]
 

@@ -34,7 +34,7 @@ from ._origins import (
     scope_of,
 )
 from ._pickles import ATOMS, Packed, name_of
-from ._values import encode
+from ._values import encode, is_immutable
 
 PIECE_LENGTH_MIN = 6  # of a string that is nothing but a secret, or that was cut from one
 SEARCHED_BYTES_MAX = 100_000  # a larger global is searched only for whole secrets, unless it is derived from one
@@ -282,8 +282,7 @@ class Attribute(Global):
 
         `reached` has the functions that the worker may call.
         """
-        self.is_assigned = is_assigned
-        self._reached = reached
+        self._is_assigned = is_assigned
         self.owner, self.name, self._name_at_home, self._variables = owner, name, name, variables
         self.key = str(name_of(owner))
         self.label = ".".join(filter(None, [*self.key.removeprefix("__main__:").split(":"), name]))
@@ -300,7 +299,7 @@ class Attribute(Global):
         places = {probe for probe in self.origin.probes if PLACE.fullmatch(probe)}
         if places and self._is_data() and not self._has_local_path():  # such as defaults from a file beside the module
             self.origin.probes -= places
-        self._reason = self._reason_to_keep()
+        self._reason = self._reason_to_keep(reached)
         is_in_use = self._reason in (None, "")  # otherwise a warning says that changes stay here
         self.checks = [watch_content(self.packed)] if self.packed and self.is_watched() and is_in_use else []
         if self._reason is not None:
@@ -313,7 +312,7 @@ class Attribute(Global):
         text = readable(self.packed.data).replace("\\", "/")
         return any(Path(*place.parts[:2]).as_posix() in text for place in places)
 
-    def _reason_to_keep(self) -> str | None:
+    def _reason_to_keep(self, reached: Collection[types.FunctionType]) -> str | None:
         """Return None if the value is sent, and "" if the worker's own value is right."""
         is_function = not inspect.ismodule(self.owner) and not inspect.isclass(self.owner)
         is_managed = inspect.isclass(self.owner) and type(self.owner).__module__ not in ("builtins", "abc", "__main__")
@@ -321,23 +320,24 @@ class Attribute(Global):
             return ""
         if not self.packed:
             return self.why_not
-        if self.packed.has_generator and len(self._setters) == 1 and not self.is_assigned:
+        if self.packed.has_generator and len(self._setters) == 1 and not self._is_assigned:
             return f"it has a random generator, {SAME_NUMBERS}"
-        if (self._causes() or not self._is_data()) and self._is_loaded_on_first_use():
-            return "it is loaded on first use"
+        has_package = self.packed.versions.keys() - {"Python"}  # its object may have chosen a device by itself
+        if (self._causes() or has_package) and self._is_loaded_on_first_use(reached):
+            return "it is loaded on first use. To use yours, pass it as an argument"
         if self._causes():
             is_unchanged = is_function or self._is_unchanged()
-            if is_unchanged and not self.is_assigned:
+            if is_unchanged and not self._is_assigned:
                 return ""
             if is_unchanged is None or not self._is_data():
                 return f"it comes from {self._causes()}"
         return f"it contains ${secret}" if (secret := self._secret_within()) else None
 
-    def _is_loaded_on_first_use(self) -> bool:
+    def _is_loaded_on_first_use(self, reached: Collection[types.FunctionType]) -> bool:
         """Report whether only the worker's loaders set a module's global, and need no argument for that."""
-        if self.value is None or self.is_assigned or not inspect.ismodule(self.owner):
+        if self.value is None or self._is_assigned or not inspect.ismodule(self.owner):
             return False
-        reached = {function.__name__ for function in self._reached if function.__globals__ is vars(self.owner)}
+        names = {function.__name__ for function in reached if function.__globals__ is vars(self.owner)}
         setters = [
             (function, setter)
             for function in self._scope.local_functions
@@ -346,11 +346,16 @@ class Attribute(Global):
             if ast.unparse(setter) != f"{self.name} = None"
         ]
         return bool(setters) and all(
-            function.name in reached
+            function.name in names
             and name_filled_by(setter) == self.name
             and not loaded_names(setter) & parameter_names(function)
             for function, setter in setters
         )
+
+    def is_setting(self) -> bool:
+        """Report whether a module's global is one that the script assigns, or that no import can add to."""
+        is_simple = inspect.ismodule(self.owner) and bool(self.packed and not self.packed.definitions)
+        return is_simple and (self._is_assigned or type(self.value) in ATOMS or is_immutable(self.value))
 
     def parts(self) -> list[tuple[types.ModuleType, str]]:
         """Return the modules' globals that lie within an unsent value. They may have changed since their import."""

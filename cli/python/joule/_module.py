@@ -28,8 +28,6 @@ class Statement:
     is_value: bool = False
     """Whether it does nothing but load that value."""
     runs_own_code: bool = False
-    is_setting: bool = False
-    """Whether it repeats an assignment of the script, such as `settings.URL = …`, which an import may read."""
 
 
 def names_defined_for(packed: Packed) -> set[str]:

@@ -91,7 +91,8 @@ class State:
         self._directory = Path(namespace["__file__"]).parent / STATE_DIR
         self._files = files
         self.loaded: dict[int, dict[str, Any]] = {}
-        self._first_label: dict[int, tuple[str, Any]] = {}  # by the ID of an object that an import has made
+        # By the ID of an object that an import has made. The object is kept too, so that its ID isn't used again.
+        self._first_label: dict[int, tuple[str, Any]] = {}
 
     def value(self, label: str, needs_same_versions: bool = False) -> Any:
         number = self._files[label]

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, get_origin
 
 from ._aliases import Objects
-from ._attributes import Attributes
+from ._attributes import Attributes, is_own_module
 from ._classes import (
     closure_of,
     is_definition,
@@ -65,6 +65,8 @@ class ModuleWriter:
         assigned = scope_around(None, "").assigned_attributes()
         self._attributes = Attributes(assigned)
         self.sent_attributes: set[str] = set()
+        self._owners: list[Any] = []  # of those attributes
+        self._settings: list[str] = []  # the statements among theirs that an import may need
         self._hints: list[tuple[str, Any, Scope]] = []
         self.statements: list[Statement] = []
         self.bound: dict[str, Any] = {}
@@ -97,10 +99,15 @@ class ModuleWriter:
         self.statements.append(Statement(name, text, **more))
 
     def _import_before_values(self) -> None:
-        """The caller's values have the effects of its imports. A later import would register a plugin a second time."""
-        if self.sent_attributes:
-            imports = Statement("", f"{STATE}.import_all({list(dict.fromkeys(self._attributes.modules))})")
-            self.statements = sorted([imports, *self.statements], key=lambda one: not one.is_setting)
+        """The caller's values have the effects of its imports. A later import would register a plugin a second time.
+
+        An import may also read a setting, so settings are set both before the imports and after them.
+        """
+        code = [*self.bound.values(), *self.definitions.values(), *self._owners] if self._owners else []
+        homes = [inspect.getmodule(one) for one in code if inspect.ismodule(one) or is_definition(one)]
+        modules = list(dict.fromkeys(home.__name__ for home in homes if home and is_own_module(home)))
+        if modules:
+            self.statements.insert(0, Statement("", "\n".join([*self._settings, f"{STATE}.import_all({modules})"])))
 
     def _define_all(self, definitions: dict[str, Any], user: str) -> set[str]:
         """Add the code that a value names, and return the names that this code uses in the module."""
@@ -217,8 +224,10 @@ class ModuleWriter:
         with self._attempt():
             owner = set() if inspect.ismodule(known.owner) else self._define_all({known.key: known.owner}, known.label)
             self._define_all(known.packed.definitions, known.label)
-            self._add("", text, needs=owner, packed=known.packed, is_value=True, is_setting=known.is_assigned)
+            self._add("", text, needs=owner, packed=known.packed, is_value=True)
             self.sent_attributes.add(known.name)
+            self._owners.append(known.owner)
+            self._settings += [text] if known.is_setting() else []
             return
         self.warnings.append(known.kept_because("its functions use something that can't be sent"))
 
