@@ -133,6 +133,50 @@ func TestR3_ACopyWithNewTimesFinishesNoRun(t *testing.T) {
 	s.run("a", copied+"/results").hasOut("a=1")
 }
 
+// copyProject copies a project with cp, which gives all files new times. It returns the copy's checkpoint and --out.
+func copyProject(project *sharedDir, flags string) (model, results *sharedDir) {
+	copied := project.TempDir() + "/project"
+	testkit.NoError(project, exec.CommandContext(project.Context(), "cp", flags, project.dir, copied).Run())
+	now := time.Now()
+	return &sharedDir{T: project.T, dir: copied + "/model", now: now}, &sharedDir{T: project.T, dir: copied + "/results", now: now}
+}
+
+func TestR3_ACopyWithNewTimesMakesNoOldResultNewer(t *testing.T) {
+	for name, c := range map[string]struct{ between, editOfCopy, want string }{
+		"a result of the first attempt":  {want: "best=new d d/log=12"},
+		"a result that was edited since": {editOfCopy: "best=own", want: "best=own d d/log=12"},
+		"a result of another run":        {between: "checkpoint/b=1 out/best=mid", want: "best=new d d/log=12"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			project := newSharedDir(t, "model/base=0")
+			s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
+			first := s.run("a", project.dir+"/results")
+			first.fail("checkpoint/a=1 out/best=old out/d/log=1")
+			if c.between != "" {
+				s.run("b", project.dir+"/results").succeed(c.between)
+				testkit.Must(first.fetchOut(t.Context())) // it keeps the newer file
+			}
+			s.run("a", project.dir+"/results").save("checkpoint/a=2 out/best=new out/d/log=12") // its client is then killed
+			model, results := copyProject(project, "-r")
+			results.edit(results.dir, c.editOfCopy)
+			model.now = results.now
+			resumed := model.run("a", results.dir)
+			resumed.hasOut(c.want)
+			resumed.succeed("checkpoint/a=3")
+			results.has(c.want)
+		})
+	}
+}
+
+func TestR3_ACopyThatFollowsLinksGivesNoRunAnotherOut(t *testing.T) {
+	project := newSharedDir(t, "model/base=0")
+	s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
+	s.run("train", project.dir+"/results").fail("checkpoint/w=1 out/log=1")
+	model, results := copyProject(project, "-rL")
+	model.run("evaluate", t.TempDir()).hasOut("")
+	model.run("train", results.dir).hasOut("log=1")
+}
+
 func TestR3_TheLaterRunDecidesWhetherANameIsADirectory(t *testing.T) {
 	for _, c := range [][3]string{{"out/x/1=1", "out/x=2", "x=2"}, {"out/x=1", "out/x/2=2", "x x/2=2"}} {
 		s, results := newSharedDir(t, "base=0"), t.TempDir()

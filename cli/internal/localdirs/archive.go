@@ -122,6 +122,7 @@ func (r *Record) copyNewerResults(dir string) error {
 	}
 	got, err := dirstream.UnpackFromTask(packed, dir, bucket.Out, skipLinks)
 	r.Run.Results.Refresh(r.Run.Out, got.Names) // or the run would seem to have written them
+	r.Run.Kept.Forget(got.Names)                // the run has their newest versions now
 	return errors.Join(err, packed.Close())
 }
 

@@ -20,6 +20,7 @@ type Noted struct {
 	Size    int64
 	ModTime int64
 	Link    []byte `json:",omitempty"` // a symbolic link's target
+	Sum     uint32 `json:",omitempty"` // a checksum of an unfinished run's result; 0: unknown
 }
 
 func (n Noted) matches(info fs.FileInfo) bool {

@@ -57,6 +57,7 @@ func (a savedRun) hasOutOf(b savedRun) bool {
 
 // unfinished lists the runs that have a saved /out, the newest last.
 func (s Shared) unfinished() []savedRun {
+	s.restoreLinks()
 	s.forgetRemoved()
 	return s.list()
 }
@@ -105,6 +106,7 @@ func (s Shared) list() (runs []savedRun) {
 }
 
 func (s Shared) write(run savedRun) error {
+	run.Results.addSums(run.Out)
 	text, _ := json.Marshal(run) // plain fields can't fail
 	return writeFile(s.statePath(""), run.ID+".json", text)
 }

@@ -63,6 +63,7 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 			r.otherOut = other.Out
 		}
 	}
+	r.Run.Results.acceptCopies(r.Run.Out)
 	if shared.hasOldCopy() {
 		r.Run.Given = append(r.Run.Given, oldCopy.ID)
 	}
