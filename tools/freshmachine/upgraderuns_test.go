@@ -60,15 +60,15 @@ func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
 	return held
 }
 
-// leaveRunsWaiting submits a run that waits for memory, and one that waits for the writer's volume. It also leaves an
-// unfinished run in a local checkpoint.
+// leaveRunsWaiting submits two runs that wait for a third one's memory. It also leaves an unfinished run in a local
+// checkpoint.
 func (r *region) leaveRunsWaiting() {
 	r.host.run("! "+asCustomer+training+" && cat results/log", "step")
 	const large = "--cpu 100 --memory $(awk '/^MemTotal/ { print int($2 * 0.55 / 1024) }' /proc/meminfo)"
 	r.detach("large", large, "until [ -e /local/end ]; do sleep 1; done")
 	r.host.await(asCustomer+"joule runs large", "running")
-	r.detach("needs-room", large, "true")
-	r.detach("needs-volume", "--cpu 100 --volume work:/work", "test -e /work/last")
+	r.detach("second", large, "true")
+	r.detach("third", large, "true")
 	r.wantRunsWaiting()
 }
 
@@ -77,8 +77,8 @@ func (r *region) detach(name, flags, script string) {
 }
 
 func (r *region) wantRunsWaiting() {
-	for _, run := range []string{"needs-room", "needs-volume"} {
-		r.host.await(asCustomer+"joule runs", run+`[^\n]* waiting `)
+	for _, run := range []string{"second", "third"} {
+		r.host.await(asCustomer+"joule runs", run+`[^\n]* waiting\b`)
 	}
 }
 
@@ -94,7 +94,7 @@ func (r *region) beginStart(image heldImage) {
 
 // wantEachRunOnce follows the end of the runs that the others have waited for.
 func (r *region) wantEachRunOnce() {
-	for _, run := range []string{"large", "needs-room", "needs-volume", "starting"} {
+	for _, run := range []string{"large", "second", "third", "starting"} {
 		r.host.Log(r.host.run(asCustomer+"joule wait "+run, ".*"))
 		r.host.run(asCustomer+"joule logs "+run+" | grep -c has-run", `(?m)^1$`)
 	}

@@ -26,6 +26,7 @@ func (r *region) addVolumes() {
 		m.run("echo '"+volumesBlock+"' >>/etc/joule/server.hcl; systemctl restart joule-server", "")
 		first.await("joule status", "3 of 3 servers healthy")
 	}
+	r.host.run(`sed -i /^artifact_hosts/d /etc/joule/hostd.hcl`, "") // --allow-private writes an empty list
 	r.host.run(`echo 'artifact_hosts = ["10.77.0.1:8333"]' >>/etc/joule/hostd.hcl; systemctl restart joule-hostd`, "")
 	first.await("joule status", "^Healthy")
 }
