@@ -61,8 +61,9 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	r.awaitAnswer("web")
 	var image heldImage
 	if hasRuns {
-		r.leaveRunsWaiting()
 		image = n.serveHeldImage(t, host.root+shellImage)
+		r.beginStart(image) // first, because the only host is kept for the runs that wait
+		r.leaveRunsWaiting()
 	}
 	before := r.tasks()
 	awaitServers := func() { first.await("joule status", "3 of 3 servers healthy") }
@@ -78,13 +79,10 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	if release == "0.4" {
 		first.await("joule status", "1 host isn't protected")
 	}
-	if hasRuns {
-		r.beginStart(image)
-	}
 	host.upgrade("joule-host", number)
 	if hasRuns {
-		image.release()
 		r.wantRunsWaiting()
+		image.release()
 	}
 	host.await("joule doctor", "follows no task's links")
 	// New tasks get the package's runc, and the running ones still need Debian's.

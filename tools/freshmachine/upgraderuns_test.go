@@ -1,6 +1,7 @@
 package freshmachine
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -14,8 +15,11 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"github.com/joulecloud/joule/internal/testkit"
 )
@@ -27,15 +31,38 @@ const (
 		` sh -c 'echo step >>/out/log; echo step >>/checkpoint/steps; [ $(wc -l </out/log) = 2 ]'`
 )
 
-// heldImage is an image whose layer doesn't arrive until release is called. A task with it is starting for that long.
+// heldImage is an image whose layer arrives very slowly until release is called. A task with it is starting for that long.
 type heldImage struct {
 	requested <-chan struct{}
 	release   func()
 }
 
+// slowWriter sends a byte each second until it is released. A download that stalled completely would time out.
+type slowWriter struct {
+	http.ResponseWriter
+	released <-chan struct{}
+}
+
+func (w slowWriter) Write(data []byte) (int, error) {
+	for i := range data {
+		select {
+		case <-w.released:
+			n, err := w.ResponseWriter.Write(data[i:])
+			return i + n, err
+		case <-time.After(time.Second):
+		}
+		_, err := w.ResponseWriter.Write(data[i : i+1])
+		if err := errors.Join(err, http.NewResponseController(w.ResponseWriter).Flush()); err != nil {
+			return i, err
+		}
+	}
+	return len(data), nil
+}
+
 func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
-	image := testkit.Must(tarball.ImageFromPath(archive, nil))
-	layer := testkit.Must(testkit.Must(image.Layers())[0].Digest()).String()
+	added := testkit.Must(random.Layer(100_000, types.DockerLayer)) // the host has the archive's layers already
+	image := testkit.Must(mutate.AppendLayers(testkit.Must(tarball.ImageFromPath(archive, nil)), added))
+	layer := testkit.Must(added.Digest()).String()
 	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	onLoopback := httptest.NewServer(store)
 	defer onLoopback.Close()
@@ -47,7 +74,7 @@ func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, layer) {
 			noteRequest()
-			<-released
+			w = slowWriter{w, released}
 		}
 		store.ServeHTTP(w, r)
 	}))
@@ -77,6 +104,7 @@ func (r *region) detach(name, flags, script string) {
 }
 
 func (r *region) wantRunsWaiting() {
+	r.host.run(asCustomer+"joule runs", `(?m)^starting [^\n]* (starting|waiting)\b`)
 	for _, run := range []string{"second", "third"} {
 		r.host.await(asCustomer+"joule runs", run+`[^\n]* waiting\b`)
 	}
@@ -87,7 +115,7 @@ func (r *region) beginStart(image heldImage) {
 	r.host.run(asCustomer+"joule run --detach --name starting --cpu 100 "+heldRegistry+"/shell:1 echo has-run", "")
 	select {
 	case <-image.requested:
-	case <-time.After(2 * time.Minute):
+	case <-time.After(time.Minute):
 		r.host.Fatalf("the host hasn't asked for the image:\n%s", r.host.run(asCustomer+"joule runs starting", ".*"))
 	}
 }
