@@ -62,7 +62,6 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	var image heldImage
 	if hasRuns {
 		image = n.serveHeldImage(t, host.root+shellImage)
-		r.beginStart(image) // first, because the only host is kept for the runs that wait
 		r.leaveRunsWaiting()
 	}
 	before := r.tasks()
@@ -79,9 +78,11 @@ func followUpgradeGuide(t *testing.T, release, number string) {
 	if release == "0.4" {
 		first.await("joule status", "1 host isn't protected")
 	}
+	if hasRuns {
+		r.beginStart(image)
+	}
 	host.upgrade("joule-host", number)
 	if hasRuns {
-		r.wantRunsWaiting()
 		image.release()
 	}
 	host.await("joule doctor", "follows no task's links")

@@ -1,7 +1,6 @@
 package freshmachine
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -31,32 +30,10 @@ const (
 		` sh -c 'echo step >>/out/log; echo step >>/checkpoint/steps; [ $(wc -l </out/log) = 2 ]'`
 )
 
-// heldImage is an image whose layer arrives very slowly until release is called. A task with it is starting for that long.
+// heldImage is an image whose layer doesn't arrive until release is called. A task with it is starting for that long.
 type heldImage struct {
 	requested <-chan struct{}
 	release   func()
-}
-
-// slowWriter sends a byte each second until it is released. A download that stalled completely would time out.
-type slowWriter struct {
-	http.ResponseWriter
-	released <-chan struct{}
-}
-
-func (w slowWriter) Write(data []byte) (int, error) {
-	for i := range data {
-		select {
-		case <-w.released:
-			n, err := w.ResponseWriter.Write(data[i:])
-			return i + n, err
-		case <-time.After(time.Second):
-		}
-		_, err := w.ResponseWriter.Write(data[i : i+1])
-		if err := errors.Join(err, http.NewResponseController(w.ResponseWriter).Flush()); err != nil {
-			return i, err
-		}
-	}
-	return len(data), nil
 }
 
 func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
@@ -74,7 +51,7 @@ func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, layer) {
 			noteRequest()
-			w = slowWriter{w, released}
+			<-released
 		}
 		store.ServeHTTP(w, r)
 	}))
@@ -87,42 +64,44 @@ func (n *network) serveHeldImage(t *testing.T, archive string) heldImage {
 	return held
 }
 
-// leaveRunsWaiting submits two runs that wait for a third one's memory. It also leaves an unfinished run in a local
+// leaveRunsWaiting submits two runs that wait for another run's memory. It also leaves an unfinished run in a local
 // checkpoint.
 func (r *region) leaveRunsWaiting() {
 	r.host.run("! "+asCustomer+training+" && cat results/log", "step")
-	const large = "--cpu 100 --memory $(awk '/^MemTotal/ { print int($2 * 0.55 / 1024) }' /proc/meminfo)"
-	r.detach("large", large, "until [ -e /local/end ]; do sleep 1; done")
-	r.host.await(asCustomer+"joule runs large", "running")
-	r.detach("second", large, "true")
-	r.detach("third", large, "true")
-	r.wantRunsWaiting()
+	r.submitLarge("first", "docker-archive:"+shellImage, "until [ -e /local/make-room ]; do sleep 1; done")
+	r.awaitState("first", "running")
+	r.submitLarge("second", heldRegistry+"/shell:1", "true")
+	r.awaitState("second", "waiting")
+	r.submitLarge("third", "docker-archive:"+shellImage, "true")
+	r.awaitState("third", "waiting")
 }
 
-func (r *region) detach(name, flags, script string) {
-	r.host.run(fmt.Sprintf("%sjoule run --detach --name %s %s docker-archive:%s sh -c 'echo has-run; %s'", asCustomer, name, flags, shellImage, script), "")
+// submitLarge submits a run that needs more than half of the host's memory.
+func (r *region) submitLarge(name, image, script string) {
+	const memory = "$(awk '/^MemTotal/ { print int($2 * 0.55 / 1024) }' /proc/meminfo)"
+	r.host.run(fmt.Sprintf("%sjoule run --detach --name %s --cpu 100 --memory %s %s sh -c 'echo has-run; %s'", asCustomer, name, memory, image, script), "")
 }
 
-func (r *region) wantRunsWaiting() {
-	r.host.run(asCustomer+"joule runs", `(?m)^starting [^\n]* (starting|waiting)\b`)
-	for _, run := range []string{"second", "third"} {
-		r.host.await(asCustomer+"joule runs", run+`[^\n]* waiting\b`)
-	}
+func (r *region) awaitState(run, state string) {
+	r.host.Helper()
+	r.host.await(asCustomer+"joule runs", `(?m)^`+run+` [^\n]* `+state+`\b`)
 }
 
-// beginStart returns once the host is downloading a new run's image.
+// beginStart ends the first run, and returns once the host is downloading the second run's image. The download must go
+// on within two minutes, or the host gives it up.
 func (r *region) beginStart(image heldImage) {
-	r.host.run(asCustomer+"joule run --detach --name starting --cpu 100 "+heldRegistry+"/shell:1 echo has-run", "")
+	r.awaitState("second", "waiting")
+	r.host.run("for dir in /var/lib/joule-nomad/alloc/*/main/local; do touch $dir/make-room; done", "")
 	select {
 	case <-image.requested:
 	case <-time.After(time.Minute):
-		r.host.Fatalf("the host hasn't asked for the image:\n%s", r.host.run(asCustomer+"joule runs starting", ".*"))
+		r.host.Fatalf("the host hasn't asked for the image:\n%s", r.host.run(asCustomer+"joule runs", ".*"))
 	}
 }
 
 // wantEachRunOnce follows the end of the runs that the others have waited for.
 func (r *region) wantEachRunOnce() {
-	for _, run := range []string{"large", "second", "third", "starting"} {
+	for _, run := range []string{"first", "second", "third"} {
 		r.host.Log(r.host.run(asCustomer+"joule wait "+run, ".*"))
 		r.host.run(asCustomer+"joule logs "+run+" | grep -c has-run", `(?m)^1$`)
 	}
