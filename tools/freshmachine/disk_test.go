@@ -25,7 +25,7 @@ func TestSecondDisk(t *testing.T) {
 	}
 	host.run(`cp /etc/joule/hostd.hcl .; sed -i 's/# cache_dir /cache_dir /' /etc/joule/hostd.hcl`, "")
 	refuses("/mnt/big", "cache_dir")
-	host.run("cp hostd.hcl /etc/joule; ! joule join --data-dir /mnt/big; [ ! -L /etc/joule/disk ]", "joined no cluster")
+	host.run("cp hostd.hcl /etc/joule; ! joule join --data-dir /mnt/big && [ ! -L /etc/joule/disk ]", "joined no cluster")
 	host.run("rm -r /mnt/big/*; mkdir /mnt/big/photos; ln -s /mnt/big link; [ ! -e /var/lib/joule/host.key ]", "")
 
 	host.run("mv /usr/lib/cni/portmap .; ! "+join+"link/; [ ! -e /var/lib/joule/host.key ]", "lacks the CNI plugins portmap")

@@ -111,7 +111,7 @@ const ownJobText = `job "NAME" {
 }
 `
 
-const findOwnTask = "grep -lsx busybox /proc/[0-9]*/comm"
+var findOwnTask = findProcesses("busybox")
 
 // ownJob is a web server that Nomad ran before Joule came.
 type ownJob struct {

@@ -88,7 +88,7 @@ func hostsLife(operator, host *machine, person string) {
 	host.run("iptables -A OUTPUT -p tcp --dport 4647 -j REJECT; joule join; iptables -F OUTPUT", "takes work") // it needs no way to Nomad
 	// An upgrade leaves no old program running, although this machine has no /bin/kill.
 	host.run("dpkg -i ./joule-*.deb", "")
-	host.await(`! ls -l /proc/*/exe 2>/dev/null | grep -E '(joule|nomad).*deleted'`, "")
+	host.await(`ls -l /proc/*/exe 2>/dev/null | grep -E '(joule|nomad).*deleted' || echo replaced`, "^replaced")
 	host.await("joule doctor", "this host is ready")
 
 	host.powerOff()
@@ -107,7 +107,7 @@ func hostsLife(operator, host *machine, person string) {
 	host.run("! joule leave", "--yes")
 	host.Log(host.run("joule leave --yes --deadline 10s", ".*has left.*"))
 	operator.run("nomad job stop -purge -detach -namespace joule-test work; joule host list", name+` [^\n]*retired`)
-	host.run("ls /etc/joule; ls -d /var/lib/joule/host.key /var/lib/joule-nomad /etc/systemd/system/nomad* 2>/dev/null || grep -hE 'nomad|joule' /proc/*/comm || :", `^hostd.hcl\nnomad.hcl\n$`)
+	host.run("ls /etc/joule; ls -d /var/lib/joule/host.key /var/lib/joule-nomad /etc/systemd/system/nomad* 2>/dev/null || grep -hsE 'nomad|joule' /proc/*/comm || :", `^hostd.hcl\nnomad.hcl\n$`)
 
 	host.run("! joule join "+invitation, "used up")
 	own := host.run("joule invite", token) // as the supplier, and without prices

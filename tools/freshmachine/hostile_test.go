@@ -199,7 +199,7 @@ func (s *siege) stopAll() {
 	s.Helper()
 	nomad := string(s.pastTheServers())
 	s.server.run("for job in $("+nomad+"job status | awk 'NR > 1 { print $1 }'); do "+nomad+"job stop -purge -detach -yes $job; done", "")
-	s.host.await("! grep -sx sleep /proc/[0-9]*/comm && echo none", "none")
+	s.host.await(findProcesses("sleep")+" || echo none", "none")
 	s.round++
 }
 
@@ -335,7 +335,7 @@ func (s *siege) failsAlone() {
 	s.submit(c, fromSource("bystander", `{{ env "NOMAD_JOB_ID" }}`))
 	bystander := s.awaitAlloc("bystander", "running")
 	s.awaitLog(c, bystander, "planted")
-	tasks := s.host.run("grep -slx sleep /proc/[0-9]*/comm", ".+")
+	tasks := s.host.run(findProcesses("sleep"), ".+")
 
 	bad := map[string]job{
 		"more than 1024 MiB of memory": fromSource("memory", growingTemplate),
@@ -355,7 +355,7 @@ func (s *siege) failsAlone() {
 	s.server.await(string(c)+"alloc status "+s.awaitAlloc("caller", "running|failed"), "Stopped by the host")
 
 	s.awaitRestored(c, bystander)
-	s.host.await("grep -slx sleep /proc/[0-9]*/comm", "^"+tasks+"$")
+	s.host.await(findProcesses("sleep"), "^"+tasks+"$")
 	s.host.run("journalctl -u nomad -o cat | grep -c 'failing the job'", "^[34]\n") // a current Nomad reads the huge file in a helper
 	s.stopAll()
 }
@@ -395,7 +395,7 @@ func (s *siege) upgradeProtects() {
 	s.submit(c, job{name: "keeper", script: "echo kept >/secrets/a; ln -s a /secrets/near" + planted})
 	keeper := s.awaitAlloc("keeper", "running")
 	s.awaitLog(c, keeper, "planted")
-	task := s.host.run("grep -slx sleep /proc/[0-9]*/comm", ".+")
+	task := s.host.run(findProcesses("sleep"), ".+")
 	s.plantWhileRunning(c)
 
 	s.host.run("sed -i /^.*nomad_guard.=/d /etc/joule/hostd.hcl; dpkg -i ./joule-*.deb", "")

@@ -135,6 +135,12 @@ func find(pattern, text string) []byte {
 	return regexp.MustCompile("(?s)" + pattern).Find([]byte(text))
 }
 
+// findProcesses is a command that prints the comm files of the processes whose whole name matches the pattern, and fails if there is none.
+// The status is the second grep's, because the first one also fails when any process ends while it reads.
+func findProcesses(pattern string) string {
+	return `grep -lsxE "` + pattern + `" /proc/[0-9]*/comm | grep .`
+}
+
 // run types a script as root, and returns what matches the pattern in its output.
 func (m *machine) run(script, pattern string) string {
 	m.Helper()

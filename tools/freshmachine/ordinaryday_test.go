@@ -36,7 +36,7 @@ func (r *region) outlastsOrdinaryDays() {
 	})
 	r.through("sleep", func() {
 		// This unit stands where systemd-suspend.service does, which would suspend the real machine.
-		other.run(`systemd-run --wait --pipe -p Requires=sleep.target -p After=sleep.target sh -c '! grep -slx web /proc/[0-9]*/comm'`, "")
+		other.run(`systemd-run --wait --pipe -p Requires=sleep.target -p After=sleep.target sh -c '! `+findProcesses("web")+`'`, "")
 	})
 }
 
@@ -57,7 +57,7 @@ func (r *region) outlastsPurge() {
 func (r *region) purge(host *machine, name string) {
 	host.Helper()
 	host.run("apt-get purge -y -q joule-host", "joule host retire "+name)
-	host.run(`! grep -E '^(web|postgres|joule|nomad)' /proc/[0-9]*/comm && ! ls -d /etc/joule && ! ls -d /var/lib/joule* && ! grep joule /proc/mounts`, "")
+	host.run("! "+findProcesses("(web|postgres|joule|nomad).*")+` && ! ls -d /etc/joule && ! ls -d /var/lib/joule* && ! grep joule /proc/mounts`, "")
 	r.servers[0].run("joule lease list --open >leases; ! grep -F '"+name+" ' leases", "")
 }
 

@@ -130,7 +130,7 @@ func (r *region) restoresAfterUpgrade() {
 	last.run("cp "+newest+" /mnt/s3.backup; cp joule-recovery.key /mnt", "")
 	shell(first.T, "cp '%s'/mnt/* '%s/mnt'", last.root, first.root)
 	for _, m := range r.servers {
-		m.run("apt-get purge -y -q joule-server; ! ls /etc/joule/gateway; rm -rf /var/lib/joule-* .config/joule .cache joule-ca* joule-recovery.key", "")
+		m.run("apt-get purge -y -q joule-server; [ ! -e /etc/joule/gateway ]; rm -rf /var/lib/joule-* .config/joule .cache joule-ca* joule-recovery.key", "")
 	}
 	first.run(install, "")
 	first.Log(first.run("joule server restore /mnt/s3.backup --recovery-key-file /mnt/joule-recovery.key --name s1 --address 10.77.0.1", ".*restored +.*"))
