@@ -38,11 +38,12 @@ RELEASED_PLUGIN := $(TOOLS)/nomad-driver-joule-$(RELEASED)
 $(RELEASED_PLUGIN):
 	@CGO_ENABLED=0 $(call cached) tools/at-commit.sh $(RELEASED) $(GO) build -o $(abspath $@) ./driver/nomad-driver-joule
 
+# The timeout covers all stories together, so it must stay above the sum of their times in tools/suites.sh.
 .PHONY: test-e2e
 test-e2e: build tools $(TOOLS)/gotest build/axe.min.js $(RELEASED_PLUGIN) ## run the end-to-end tests, with small runs of the demos and benchmarks that need a cluster (SKIP='TestA|TestB', PEERS=false); needs root
 	@# Tests read the source of all of Nomad, and their sandbox can't download it.
 	@$(GO) list -C tools/nomad -tags= -deps github.com/hashicorp/nomad 2>&1 >/dev/null | $(PROGRESS)
-	@$(GOTEST) ./cli/e2e -vet=off -timeout 50m -count=1 -skip '^($(SKIP))$$' $(ARGS) -args -peers=$(or $(PEERS),true) -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
+	@$(GOTEST) ./cli/e2e -vet=off -timeout 100m -count=1 -skip '^($(SKIP))$$' $(ARGS) -args -peers=$(or $(PEERS),true) -plugin-before $(CURDIR)/$(RELEASED_PLUGIN)
 
 .PHONY: test-long
 test-long: build tools ## run the packages that use tools/longtest, with their long tests and sizes (OUTAGE=3m)

@@ -154,7 +154,7 @@ part_packages() {
 	if has_turn driver-packages; then step '10 s' bench-starts STARTS=1000; fi # too few for a figure
 }
 
-part_e2e() { step 'up to 30 minutes' test-e2e; }
+part_e2e() { step 'up to 80 minutes' test-e2e; }
 
 distant_hosts() {
 	if has_turn pool-simulations; then

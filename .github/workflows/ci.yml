@@ -31,7 +31,7 @@ jobs:
   part:
     name: ${{ matrix.part }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 80
+    timeout-minutes: 130
     strategy:
       fail-fast: false
       matrix:
