@@ -138,7 +138,7 @@ install: build ## install our binaries (PREFIX=/usr/local)
 		if [ -e $(BIN)/$$p ]; then install $(BIN)/$$p $(DESTDIR)$(PREFIX)/bin/; fi; done
 
 # Packages are built with this Go, which has the current security fixes. Go fetches it like a module.
-RELEASE_GO ?= go1.27.3
+RELEASE_GO ?= go1.27.5
 RELEASE := build/release
 NFPM = $(TOOLS)/nfpm -notices $(RELEASE)/NOTICES $(if $(COMPRESSION),-compression $(COMPRESSION))
 

@@ -7,6 +7,12 @@ need = (PATH=$$PATH:/usr/sbin; if type -P $(1) >/dev/null; then :; \
 		apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $(2); \
 	else echo "make $@ needs more programs. As root: apt-get install $(2)" >&2; exit 1; fi)
 
+# $(need_node) installs Node.js from conda-forge, unless PATH has version 26 or later. Debian 12 has 18.
+need_node = version=$$(node --version 2>/dev/null || true); \
+	if ! type -P npm >/dev/null || ! printf 'v26\n%s\n' "$$version" | sort -VC; then tools/cached.sh conda node 'nodejs=26'; fi
+# $(with_node) comes before the commands that run Node.js.
+with_node = export PATH=$(CURDIR)/build/node/bin:$$PATH;
+
 # More tests
 
 # $(call chosen,PACKAGES) keeps the packages at or below the directories that ONLY lists, except for those that EXCEPT lists.
@@ -75,11 +81,11 @@ $(TOOLS)/litewitness: tools/witness/go.mod tools/witness/go.sum
 	@echo "building litewitness"
 	@$(call go_tool,-o $(abspath $(@D))/ tool,$(@D)/witnessctl)
 
-AXE_SHA256 := 29348999450cdf2849a8e70b7912fc2da85a849da39c0d0d5394f51d4a9ed95c
+AXE_SHA256 := 4f9b0b180ddb9182920e95d5ae9cf1c4d55b71b9ceacf1d1cf42b06b13de7e34
 
 build/axe.min.js:
-	@$(call need,npm,npm)
-	mkdir -p build && cd build && npm pack --silent axe-core@4.14.1 && tar -xzOf axe-core-4.14.1.tgz package/axe.min.js >axe.new
+	@$(need_node)
+	$(with_node) mkdir -p build && cd build && npm pack --silent axe-core@4.14.2 && tar -xzOf axe-core-4.14.2.tgz package/axe.min.js >axe.new
 	echo '$(AXE_SHA256)  build/axe.new' | sha256sum --check --quiet && mv build/axe.new $@
 
 .PHONY: screenshots
@@ -172,8 +178,8 @@ $(CASHIER)/geth $(CASHIER)/stripe-mock:
 	@CGO_ENABLED=0 $(call go_tool,-ldflags '-s -w' -o $(abspath $@) tool)
 
 $(CASHIER)/multicall.hex: $(wildcard tools/cashiertorture/token/*)
-	@$(call need,npm,npm)
-	mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm install --silent --ignore-scripts --no-audit && node build.js
+	@$(need_node)
+	$(with_node) mkdir -p $(@D) && cp $^ $(@D) && cd $(@D) && npm install --silent --ignore-scripts --no-audit && node build.js
 
 .PHONY: test-cashier
 test-cashier: build $(TOOLS)/gotest $(addprefix $(CASHIER)/,geth stripe-mock multicall.hex) ## kill a cashier at every step, beside stripe-mock and geth (PAYMENTS=40 in, and as many out)

@@ -24,7 +24,6 @@ packages=(
 	ocl-icd-libopencl1 pocl-opencl-icd     # a real OpenCL device for the GPUs' challenge
 	spin                # the model of failovers
 )
-command -v npm >/dev/null || packages+=(npm)
 
 missing=()
 for package in "${packages[@]}"; do

@@ -39,7 +39,7 @@ jobs:
     # The tests need root on Debian, with the machine's cgroups and process IDs. A task's overlay
     # file system can't lie on the container's own, so /tmp is a volume.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --cgroupns=host --pid=host
       volumes: [/tmp]
     steps:

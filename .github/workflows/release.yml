@@ -12,7 +12,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: golang:1.26-bookworm # the packages must work with Debian 12's C library
+    container: golang:1.27-bookworm # the packages must work with Debian 12's C library
     steps:
       - uses: actions/checkout@v5
         with:

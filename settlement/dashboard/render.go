@@ -17,7 +17,7 @@ import (
 	"github.com/joulecloud/joule/settlement/invoice"
 )
 
-// static/htmx is htmx 4.0.1, unchanged from its npm package.
+// static/htmx is htmx 4.0.2, unchanged from its npm package.
 //
 //go:embed static templates
 var files embed.FS

@@ -1,6 +1,6 @@
 module github.com/joulecloud/joule/tools/nomad
 
-go 1.26.0
+go 1.27.0
 
 require github.com/hashicorp/nomad v1.6.2 // indirect
 

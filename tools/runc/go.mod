@@ -1,6 +1,6 @@
 module github.com/joulecloud/joule/tools/runc
 
-go 1.26.0
+go 1.27.0
 
 require (
 	cyphar.com/go-pathrs v0.2.7 // indirect

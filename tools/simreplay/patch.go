@@ -9,7 +9,7 @@ import (
 // edit changes one place of Go's runtime. In new, OLD stands for the text that it replaces.
 type edit struct{ file, old, new string }
 
-// edits are the places at which the runtime of Go 1.26 leaves something to chance or to the real clock.
+// edits are the places at which the runtime of Go 1.27 leaves something to chance or to the real clock.
 var edits = []edit{
 	// The hash keys of maps, which are chosen once for each process.
 	{"rand.go", "globalRand.state.Init(*seed)", "clear(seed[:]); OLD"},
@@ -86,5 +86,5 @@ func patchRuntime(source fs.FS) (map[string]string, error) {
 
 func misfit(cause error) error {
 	return fmt.Errorf("the overlay doesn't fit this Go release: %w.\n"+
-		"Set GOTOOLCHAIN to a release of Go 1.26, or adapt tools/simreplay/patch.go. `go test ./tools/sim` works without exact replays", cause)
+		"Set GOTOOLCHAIN to a release of Go 1.27, or adapt tools/simreplay/patch.go. `go test ./tools/sim` works without exact replays", cause)
 }

@@ -1,7 +1,7 @@
 // Builds NVIDIA's container hook, which the tests of GPU tasks run.
 module github.com/joulecloud/joule/tools/cdihook/1.17
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/NVIDIA/go-nvlib v0.7.2 // indirect
