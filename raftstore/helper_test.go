@@ -12,11 +12,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/loopback"
 )
 
@@ -216,7 +216,7 @@ func newCluster(tb testing.TB, conf func(*Config)) *cluster {
 // configuration must pass through connect, which gives it a transport in memory.
 func inVirtualTime(t *testing.T, test func(t *testing.T, connect func(*Config))) {
 	t.Parallel()
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // calls to closed servers time out
 		var transports []*raft.InmemTransport
 		test(t, func(cfg *Config) {

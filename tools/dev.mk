@@ -212,7 +212,7 @@ test-v2 test-v1: test-%: build tools $(VM)/debian.ext4
 	$(GO) test -v -count=1 -timeout 90m -run TestMachine ./tools/vm -args -cgroups $* -disk $(CURDIR)/$(VM) $(ARGS)
 
 # The packages below RACE_DIRS whose own code starts goroutines or synchronises them.
-RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim internal/virtualtime
+RACE_DIRS := driver/hostd settlement raftstore driver/container driver/plugin driver/relay driver/session driver/spool tools/sim
 RACE_SOURCES = $(shell grep -rlE --include='*.go' --exclude='*_test.go' --exclude-dir=testdata '^\s*go |"sync(/atomic)?"' $(RACE_DIRS:%=./%))
 RACE_PACKAGES = $(call with_tests,./settlement/internal/volumes ./driver/hostd ./settlement/server ./settlement/daemon $(sort $(dir $(RACE_SOURCES))))
 

@@ -20,7 +20,7 @@ export other_packages='cli internal jobs tools'
 	suite other-packages 100 $other_packages
 	suite computing-packages 90 $computing
 	suite driver-race 110 driver
-	suite server-race 260 $server_packages internal/virtualtime tools/sim
+	suite server-race 260 $server_packages tools/sim
 	suite computing-race 330 $computing settlement/internal/volumes
 }
 

@@ -346,7 +346,7 @@ var table = map[string]rule{
 }
 
 // testSupport are packages that only tests import.
-var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testkit", "internal/testseed", "internal/virtualtime", "settlement/internal/nomadtest", "cli/manual", "tools/freshmachine", "tools/internal/interop", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/bench/growth", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
+var testSupport = []string{"cli/archtest", "cli/e2e", "internal/model/hubtest", "internal/testkit", "internal/testseed", "settlement/internal/nomadtest", "cli/manual", "tools/freshmachine", "tools/internal/interop", "tools/pooltorture", "tools/pooltorture/beat", "tools/pooltorture/beater", "tools/bench/growth", "tools/vm", "tools/longtest", "tools/testneeds", "cli/command/commandtest", "driver/session/sessiontest",
 	"driver/container/nettest", "driver/machine/machinetest", "driver/gpu/nvmlstub", "driver/nomadplugin/agenttest",
 	"driver/procevent/tracetest", "keepalive/keepalivetest", "raftstore/faultfs", "tools/sim", "tools/servertorture", "settlement/ledger/ledgertest", "terraform/e2e",
 	"tools/cashiertorture", "settlement/cashier/internal/cashiertest", "tools/wandemo", "tools/wan", "tools/internal/gotest", "tools/upgrade", "tools/upgrade/replay"}

@@ -6,13 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
-func TestLogTail(t *testing.T) { virtualtime.Test(t, testLogTail) }
+func TestLogTail(t *testing.T) { synctest.Test(t, testLogTail) }
 
 func testLogTail(t *testing.T) {
 	req := &hostapi.StartRequest{Task: "web", AllocDir: t.TempDir()}
@@ -58,7 +58,7 @@ func TestUnfinishedLinesAreShown(t *testing.T) {
 		"[=>]|[==]|":                  {"[=>]\b\b\b\b", "\r[==]", "\n"},
 		"windows|a bar's last state|": {"windows\r\n", "a bar\ra bar's last state\r\n"},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var s streamTail
 			var lines []LogLine
 			position := uint64(0)

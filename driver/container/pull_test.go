@@ -4,15 +4,15 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/image"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestADownloadReportsItsProgress(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var notes []string
 		report := pullProgress("the image", func(text string) { notes = append(notes, text) })
 		for second := range int64(15) {

@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/joulecloud/joule/driver/container/nettest"
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/tools/testneeds"
 )
 
@@ -64,7 +64,7 @@ func TestGivenUpTasks(t *testing.T) {
 // A task runs on if its allocation's directory comes back within ten minutes, however often.
 func TestAllocationThatComesBack(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "alloc1")
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := &daemon{ctx: t.Context(), around: system(), log: slog.New(slog.DiscardHandler), tasks: map[string]*task{}}
 		tk := d.newTask(record{Request: hostapi.StartRequest{ID: "a", AllocDir: filepath.Join(dir, "alloc")}})
 		d.add(tk)

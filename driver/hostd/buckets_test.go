@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,7 +17,6 @@ import (
 	"github.com/joulecloud/joule/driver/session"
 	"github.com/joulecloud/joule/internal/startcode"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestR4_AnExitSaysThatTheClientWasAway(t *testing.T) {
@@ -99,7 +99,7 @@ func (p *fakeProc) onTerm(do func()) {
 }
 
 func TestTheKillTimeoutCountsFromTheSignal(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProc{}
 		p.onTerm(func() { time.Sleep(time.Second) })
 		deadline := (&task{dir: t.TempDir()}).deliverStopSignal(p, unix.SIGTERM, time.Minute)

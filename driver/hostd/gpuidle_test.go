@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,7 +18,6 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/internal/gpuwatch"
 	"github.com/joulecloud/joule/driver/meter"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 )
@@ -117,7 +117,7 @@ func (r *rig) serveTaskLog() *taskLog {
 }
 
 func TestAnIdleCardWithoutSamplesIsReported(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		track := &gpuTrack{news: map[string]meter.DeviceReading{}, series: map[string]*gpuwatch.Series{"GPU-a": {}}}
 		began := time.Now()
 		for !track.idle.shouldReport(time.Second, false) && time.Since(began) < time.Hour {

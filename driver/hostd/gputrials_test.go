@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -19,7 +20,6 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 type countingCUDA struct {
@@ -50,7 +50,7 @@ func triedGPUs(t *testing.T, cfg GPUConfig, cuda *countingCUDA, devices ...strin
 }
 
 func TestWhenACardIsTried(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cuda := &countingCUDA{}
 		g := triedGPUs(t, GPUConfig{}, cuda, "GPU-a")
 		sees := func(driver string, xids uint64) {

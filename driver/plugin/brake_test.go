@@ -4,15 +4,15 @@ import (
 	"encoding/json"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/internal/startcode"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestOnlyRepeatedFailedStartsAreHeldBack(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var brake startBrake
 		for i, c := range []struct{ after, want time.Duration }{{0, 0}, {0, brakePause}, {time.Second, brakePause}, {brakeWithin, 0}} {
 			<-time.After(c.after)

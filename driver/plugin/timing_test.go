@@ -7,11 +7,11 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/nomadplugin/nomadpb"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // inVirtualTime runs test with a second driver for the rig's fake hostd. The fake stays in
@@ -25,7 +25,7 @@ func (r *rig) inVirtualTime(t *testing.T, test func(*testing.T, *Driver)) {
 			return false
 		}
 	})
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := testDriver(t)
 		if err := d.SetConfig(r.host.pluginConfig(t, Config{HostdConfig: r.host.config}, true)); err != nil {
 			t.Fatal(err)

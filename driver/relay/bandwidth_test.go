@@ -3,13 +3,12 @@ package relay
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestBandwidthIsSharedByAllStreams(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		limit, began := newBandwidth(1_000_000), time.Now()
 		var streams sync.WaitGroup
 		for range 4 {

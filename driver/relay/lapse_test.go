@@ -5,11 +5,11 @@ import (
 	"log/slog"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/shim"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // A fenced task's connections close at the moment when its slot lease expires, without a
@@ -22,7 +22,7 @@ func TestStreamsEndWithTheSlotLease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ts := newTasks(slog.New(slog.DiscardHandler))
 			ts.boot = func() int64 { return time.Now().UnixNano() }
 			renew := func() {

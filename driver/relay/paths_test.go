@@ -7,17 +7,17 @@ import (
 	"log/slog"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/machine"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
 func TestW13_ThePathCountsBothLegs(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond
 		nearest, between, far, dead, refusing := &link{}, &link{}, &link{}, &link{}, &link{}
 		legs := map[*link][2]time.Duration{nearest: {5 * ms, 150 * ms}, between: {40 * ms, 40 * ms}, far: {150 * ms, 5 * ms}, dead: {time.Hour, 0}}

@@ -3,10 +3,10 @@ package relay
 import (
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/hostapi"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/tunnel"
 )
 
@@ -42,7 +42,7 @@ func TestAStreamWaitsUntilItsTaskRuns(t *testing.T) {
 		{"ends", []update{{hasEpoch}, {}}, tunnel.NoService, step},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ts := newTasks(slog.New(slog.DiscardHandler))
 				ts.replace(c.updates[0])
 				for i, next := range c.updates[1:] {

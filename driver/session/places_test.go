@@ -13,7 +13,6 @@ import (
 	"github.com/joulecloud/joule/driver/hostapi"
 	"github.com/joulecloud/joule/driver/session/sessiontest"
 	"github.com/joulecloud/joule/driver/standby"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -122,7 +121,7 @@ func (c acceptingCarrier) Send(m *joulev1.SessionUp) error {
 
 // Records go up all the time: that must put off no heartbeat that renews a term.
 func TestBatchesPutOffNoTerm(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := newHost()
 		h.members = []standby.Member{{Lease: 1, Epoch: 4, Ready: true}}
 		s, err := New(config(t, "http://unused.example"), h, slog.New(slog.DiscardHandler))

@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // refusingAddress is a loopback port that the test holds and doesn't listen on.
@@ -63,7 +61,7 @@ func longestPause(t *testing.T, stretch time.Duration, hang bool, fn func(contex
 // The kernel repeats a lost SYN after 1 s. Every new attempt comes sooner.
 func TestEveryAttemptComesBeforeTheKernels(t *testing.T) {
 	addr := refusingAddress(t)
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pause := longestPause(t, dialMax, true, func(ctx context.Context) { _, _ = dial(ctx, "tcp", addr) })
 		if pause != dialEvery || pause >= 950*time.Millisecond {
 			t.Errorf("got up to %v between attempts, want %v, and less than 950 ms", pause, dialEvery)
@@ -75,7 +73,7 @@ func TestEveryAttemptComesBeforeTheKernels(t *testing.T) {
 func TestHostWithMembersNeverPausesLong(t *testing.T) {
 	cfg := config(t, "http://"+refusingAddress(t))
 	cfg.BackoffMin, cfg.BackoffMax = Default().BackoffMin, time.Hour
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, err := New(cfg, newHost(), slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)

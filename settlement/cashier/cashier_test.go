@@ -12,11 +12,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/cashier"
 	"github.com/joulecloud/joule/settlement/cashier/internal/cashiertest"
@@ -172,7 +172,7 @@ func TestAComparisonResumesAfterARestart(t *testing.T) {
 
 func TestBackOff(t *testing.T) {
 	for retryAfter, want := range map[string]string{"": "6 calls in 7.75s", "3": "3 calls in 9s", "120": "1 calls in 0s", "Sat, 01 Jan 2000 00:00:04 GMT": "2 calls in 4s"} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began, calls := time.Now(), 0
 			err := cashier.BackOff(t.Context(), func() error {
 				calls++

@@ -6,11 +6,11 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/raftstore"
 )
 
@@ -21,7 +21,7 @@ var networks sync.Map
 // ends a leader's lease or counts as a stalled disk, however short the timeouts are.
 func inVirtualTime(t *testing.T, test func(*testing.T)) {
 	t.Parallel()
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		networks.Store(t, new(network))
 		t.Cleanup(func() {
 			networks.Delete(t)

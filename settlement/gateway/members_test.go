@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gorilla/websocket"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 )
 
@@ -89,7 +89,7 @@ func TestHowLongARequestWaits(t *testing.T) {
 		"the job says less":   {&joulev1.Service{StartMs: 300_000, WaitMs: 500, Members: starting}, nil, 500 * time.Millisecond},
 		"the servers are old": {&joulev1.Service{}, nil, 10 * time.Second},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &service{customer: &customer{limits: new(DefaultLimits())}, surges: &surgeNotifier{}}
 			s.update(nil, tc.first)
 			if tc.afterAMinute != nil {

@@ -7,13 +7,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestStartingGatewayNeverSaysUnknown(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		table := NewTable("run.example", DefaultLimits(), nowhere{})
 		handler := NewHandler(DefaultLimits(), table, slog.New(slog.DiscardHandler))
 		streams := &Streams{ctx: t.Context(), h: handler}

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // The tests of this file run in virtual time, which passes only while everything waits for
@@ -75,7 +73,7 @@ type virtual struct {
 func inVirtualTime(t *testing.T, limits Limits, app http.HandlerFunc, test func(*testing.T, *virtual)) {
 	for _, version := range []string{"HTTP1", "HTTP2"} {
 		t.Run(version, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(time.Hour) }) // lets the last timers fire
 				f := &fixture{t: t, service: testService()}
 				f.table = NewTable("run.example", limits, servePipes(t, &http.Server{Handler: app}))

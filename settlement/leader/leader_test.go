@@ -4,14 +4,14 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/leader"
 )
 
 func TestDutiesRunOnlyOnTheLeader(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var term atomic.Uint64
 		var started, running atomic.Int32
 		duty := func(ctx context.Context) {
@@ -48,7 +48,7 @@ func TestDutiesRunOnlyOnTheLeader(t *testing.T) {
 // Rule T3: the time as leader begins anew after an election, and after a pause for those
 // duties that don't tolerate its length.
 func TestT3_LeadershipBeginsAnewAfterAPause(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var term atomic.Uint64
 		var pause atomic.Int64
 		loop := leader.New(func() uint64 {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/raftstore"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -72,7 +72,7 @@ func TestP4_AnUnknownOutcomeStaysUnknown(t *testing.T) {
 		"the leader never answers":   {[]error{context.DeadlineExceeded}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				n := openFollower(t, &scriptedLeader{answers: c.answers})
 				_, err := n.Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
 				if errors.Is(err, ErrUnknownOutcome) != c.unknown || notProposed(err) == c.unknown || errors.Is(err, context.DeadlineExceeded) {
@@ -97,7 +97,7 @@ func TestP4_TheLedgersRefusalSettlesNoEarlierAttempt(t *testing.T) {
 		"lost, then not found":             {&scriptedLeader{answers: []error{lost, nil}, code: ledger.CodeNotFound}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				result, err := openFollower(t, c.leader).Submit(t.Context(), ledger.Envelope{Key: "k", Command: &ledger.CreateSupplier{Name: "lab"}})
 				if errors.Is(err, ErrUnknownOutcome) != c.unknown || !c.unknown && (err != nil || result.Code != c.leader.code) {
 					t.Errorf("got %+v, %v; want an unknown outcome: %t", result, err, c.unknown)

@@ -6,12 +6,12 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // handlerTransport answers without a network, which virtual time needs.
@@ -42,7 +42,7 @@ func TestSkippedRunsAreCounted(t *testing.T) {
 		"Nomad has forgotten its run": {9, nil, "", 0},
 		"it has hung for weeks":       {900, []int{800}, "running", SkippedMax},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			hour := time.Now()
 			time.Sleep(30 * time.Minute)
 			ago := func(hours int) time.Time { return hour.Add(-time.Duration(hours) * time.Hour) }

@@ -2,9 +2,9 @@ package overview
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/cluster"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -32,7 +32,7 @@ func TestAStalledServerKnowsThatAnotherLeads(t *testing.T) {
 }
 
 func TestAlertNamesAHostWithLongSlotLeases(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.o.src.Now = time.Now // the witness's clock
 		members := []witness.Member{{Lease: w.open(ledger.OpenLease{Host: "h1", Job: "web", Slots: 1})}}

@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // The clock is synctest's, so the waits are exact.
 func TestCacheBoundsTheWaitForASourceThatHangs(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var c cache[string, int]
 		answers := make(chan int)
 		ask := func(want int, wantErr error, wantWait time.Duration) {

@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/tlsca"
 )
@@ -31,7 +31,7 @@ func write(dir, name, text string) string {
 }
 
 func TestInvitations(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := authority(t)
 		own, ownPair := certify(dir, "s1")
 		_, invited := certify(dir, "s2")
@@ -69,7 +69,7 @@ func TestUnpackKeepsRepeatedBlocks(t *testing.T) {
 }
 
 func TestRenewal(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, other := authority(t), authority(t)
 		own, old := certify(dir, "s1")
 		_, sibling := certify(dir, "s2")

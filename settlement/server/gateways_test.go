@@ -11,11 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/client"
@@ -196,7 +196,7 @@ func TestGatewayHearsOfAMoveAtOnce(t *testing.T) {
 	defer bubble.Wait()
 	defer func() { _ = ln.Close() }()
 	bubble.Go(func() {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			t.Cleanup(func() { time.Sleep(time.Minute) }) // lets pending timers fire
 			go directory.Run(t.Context())
 			web := &http.Server{Handler: f.srv.Handler(), Protocols: f.http.Protocols}

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -111,7 +110,7 @@ func (f *followedJob) wantPortAfter(d time.Duration, port uint16) {
 
 // Nomad updates an allocation in place a moment after its job has changed, and no new task tells of that.
 func TestUpdateInPlaceIsRead(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := followJob(t)
 		f.list(serviceAt(81))
 		f.wantPortAfter(100*time.Millisecond, 80)
@@ -122,7 +121,7 @@ func TestUpdateInPlaceIsRead(t *testing.T) {
 
 // An allocation keeps its old job until it is replaced, which may be never.
 func TestOutdatedAllocationIsPolledSlowly(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := followJob(t)
 		f.list(serviceAt(81))
 		f.wantPortAfter(10*time.Minute, 80)
@@ -133,7 +132,7 @@ func TestOutdatedAllocationIsPolledSlowly(t *testing.T) {
 }
 
 func TestLateAnswerDoesNotEndARestartedJob(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := followJob(t)
 		f.ledger.do(&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
 		f.wantPortAfter(time.Second, 80)
@@ -147,7 +146,7 @@ func TestLateAnswerDoesNotEndARestartedJob(t *testing.T) {
 }
 
 func TestLateAnswerDoesNotEndAJobWithANewTask(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := followJob(t)
 		f.ledger.do(&ledger.CloseLease{Lease: 1, Reason: ledger.CloseOperator})
 		f.wantPortAfter(time.Second, 80)

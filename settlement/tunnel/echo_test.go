@@ -5,9 +5,8 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 func TestH5_AProofIsGoodForOneHostAndNonce(t *testing.T) {
@@ -47,7 +46,7 @@ func (w *lateWriter) Write(b []byte) (int, error) {
 }
 
 func TestH5_AHostCanOnlyBeLate(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, err := NewGateway(newKey(t), nil)
 		if err != nil {
 			t.Fatal(err)

@@ -5,10 +5,10 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 var testSecret = []byte("what the servers have sent")
@@ -55,7 +55,7 @@ func TestAGatewayWithoutMeetingsRefusesAClient(t *testing.T) {
 }
 
 func TestTicketsExpire(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		key := public(newKey(t))
 		ticket := NewTicket(testSecret, 7, key)
 		if host, client, valid := checkTicket(testSecret, ticket); !valid || host != 7 || !key.Equal(client) {

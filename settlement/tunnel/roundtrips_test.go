@@ -9,9 +9,8 @@ import (
 	"os/exec"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // inOwnProcess runs the calling test again in a new process, and returns true only there.
@@ -46,7 +45,7 @@ func TestRoundTrips(t *testing.T) {
 	if !inOwnProcess(t) {
 		return
 	}
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 100 * time.Millisecond
 		defer time.Sleep(time.Hour) // lets the last timers fire
 		gateKey := newKey(t)

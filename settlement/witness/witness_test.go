@@ -3,9 +3,9 @@ package witness
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
 
@@ -105,7 +105,7 @@ func TestLate(t *testing.T) {
 // What was acknowledged runs out after the term that the host asked for, within bounds; a
 // server that was started anew counts the longest one from its start.
 func TestWhenATermHasRunOut(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, do := pool(t)
 		ask := func(w *Witness) Answer { return w.Answer(l, []Question{{Slot: 1, Epoch: 1}})[0] }
 		w := New()
@@ -138,7 +138,7 @@ func TestWhenATermHasRunOut(t *testing.T) {
 // A shorter term doesn't end a longer one that was granted before: to the same lease under
 // an earlier epoch, or by an earlier process of the server.
 func TestLongTermsAreRemembered(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l, do := pool(t)
 		left := func(w *Witness, epoch uint32) time.Duration {
 			return w.Answer(l, []Question{{Slot: 1, Epoch: epoch}})[0].Left
@@ -176,7 +176,7 @@ func TestT1_ALeaseThatSettlementEnds(t *testing.T) {
 func testALeaseThatSettlementEnds(t *testing.T, reason ledger.CloseReason) {
 	for name, last := range map[string]Member{"its host hears nothing": {Lease: 1, Epoch: 1}, "its host says that it has ended": {Lease: 1, Epoch: 1, Ended: true}} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l, do := pool(t)
 				w := New()
 				w.Open()

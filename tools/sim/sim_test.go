@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testseed"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/node"
 )
@@ -77,7 +77,7 @@ func inBubble(t *testing.T, counts map[string]int, life func(*testing.T)) {
 			counts["bubbles with leftovers"]++
 		}
 	}()
-	virtualtime.Test(t, life)
+	synctest.Test(t, life)
 }
 
 // stop closes the servers that run.

@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/raftstore/faultfs"
 	"github.com/joulecloud/joule/settlement/audit"
 	"github.com/joulecloud/joule/settlement/backup/schedule"
@@ -69,7 +69,7 @@ func TestSoak(t *testing.T) {
 	if *soakDays < 1 || *soakTasks < 1 {
 		t.Fatalf("-days, -tasks: want at least 1, got %d and %d", *soakDays, *soakTasks)
 	}
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(15 * day) // a bubble begins on 1 January: the month is to end half-way
 		s := &soak{cluster: newCluster(t, 1, 3, t.TempDir(), slog.New(slog.DiscardHandler)), t: t, archive: schedule.Dir{Path: t.TempDir()}, began: time.Now()}
 		s.must(os.MkdirAll(*soakOut, 0o755))

@@ -4,11 +4,11 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/gpu"
 	"github.com/joulecloud/joule/internal/startcode"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 var card = &gpu.Device{UUID: "GPU-a", MemoryMiB: new(uint64(24576))}
@@ -42,7 +42,7 @@ func TestH8_Verdicts(t *testing.T) {
 		"a fatal error isn't forgotten": {{broken, 1, Dead}, {lost, 1, Dead}, {using(0), 1000, Dead}},
 		"a dead card isn't occupied":    {{lost, 1, Dead}, {using(9000), 30, Dead}},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var findings Findings
 			for i, p := range phases {
 				for range p.seconds {

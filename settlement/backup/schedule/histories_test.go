@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/backup"
 )
 
@@ -64,7 +64,7 @@ func TestAServerCountsAndDeletesOnlyItsOwnHistory(t *testing.T) {
 		{"its own, of release 0.5", "", "eu", "eeeeeeee-020000"},
 		{"its lost predecessor", us, "eu", "eeeeeeee-020000"},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			runFor(t, 30*time.Minute, serverS1(t, dir, tt.tag, tt.history))
 			if got := runFor(t, 121*time.Minute, serverS1(t, dir, eu, "europe")); got != tt.want {
@@ -72,7 +72,7 @@ func TestAServerCountsAndDeletesOnlyItsOwnHistory(t *testing.T) {
 			}
 		})
 	}
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		if got := runFor(t, 61*time.Minute, serverS1(t, dir, us, "us"), serverS1(t, dir, eu, "europe")); got != "aaaaaaaa-010000 eeeeeeee-010000" {
 			t.Errorf("two regions in the same second: got %s", got)
@@ -81,7 +81,7 @@ func TestAServerCountsAndDeletesOnlyItsOwnHistory(t *testing.T) {
 }
 
 func TestABackupThatLacksSomethingPostponesNone(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := serverS1(t, t.TempDir(), "", "us")
 		partial := backupOf(t, "us", backup.Meta{NomadError: "no leader"})
 		testkit.NoError(t, s.Store.Put(t.Context(), s.name(time.Now()), partial))
@@ -135,7 +135,7 @@ func TestARestoreChoosesNoHistory(t *testing.T) {
 }
 
 func TestExtraBackupsPushOutNoOlderOnes(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, release := serverS1(t, t.TempDir(), "", "us"), "0.5"
 		s.Keep = 2
 		s.Write = func(_ context.Context, w io.Writer) error {
@@ -151,7 +151,7 @@ func TestExtraBackupsPushOutNoOlderOnes(t *testing.T) {
 }
 
 func TestADrillDeletesNoRecentBackup(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		runFor(t, 10*time.Minute, serverS1(t, dir, "aaaaaaaa", "us"))
 		drill := serverS1(t, dir, "dddddddd", "us, restored")
@@ -172,7 +172,7 @@ func TestABackupFromTheFutureIsNoOtherHistory(t *testing.T) {
 }
 
 func TestALostArchiveHidesNoBackup(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, made := t.TempDir(), time.Now()
 		runFor(t, 10*time.Minute, serverS1(t, dir, "aaaaaaaa", "us"))
 		s := serverS1(t, dir, "aaaaaaaa", "us")

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/backup"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -55,7 +55,7 @@ func (l *lossy) Put(ctx context.Context, name string, r io.Reader) error {
 
 // The clock is synctest's, which begins at midnight.
 func TestScheduleKeepsVerifiedBackups(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := &lossy{Store: Dir{Path: t.TempDir(), Server: "s1"}}
 		const foreign = "joule-s1-b-19990101T000000Z.backup"
 		if err := store.Put(t.Context(), foreign, strings.NewReader("another server's")); err != nil {
@@ -85,7 +85,7 @@ func TestScheduleKeepsVerifiedBackups(t *testing.T) {
 }
 
 func TestAHungBackupShows(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hang := make(chan struct{})
 		s := &Schedule{Server: "s1", Every: time.Hour, Keep: 2, Store: Dir{Path: t.TempDir()}, Log: slog.New(slog.DiscardHandler),
 			Write: func(_ context.Context, w io.Writer) error { <-hang; return writeBackup(w, 1) }}

@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/gateway"
 )
 
@@ -22,7 +22,7 @@ func TestDeparture(t *testing.T) {
 		"a balancer checks every 5 s":    {5 * time.Second, 0, leaveMax},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				d := &departure{began: time.Now().Add(-time.Minute)}
 				health, users := d.health(gateway.NewTable("run.example", gateway.DefaultLimits(), nil)), d.watch(http.NotFoundHandler())
 				call := func(h http.Handler) *httptest.ResponseRecorder {

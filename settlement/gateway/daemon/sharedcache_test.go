@@ -15,9 +15,9 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/api/joule/v1/joulev1connect"
 	"github.com/joulecloud/joule/settlement/gateway"
@@ -97,7 +97,7 @@ func TestGatewaysShareCertificates(t *testing.T) {
 }
 
 func TestTheServersAreAskedOnlyForNewerCertificates(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const day = 24 * time.Hour
 		public, key, _ := ed25519.GenerateKey(nil)
 		certificate := func(left time.Duration) []byte {

@@ -8,12 +8,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // stoppingNomad has one job with one allocation, which ends some time after the job's stop.
@@ -58,7 +58,7 @@ func TestAPurgeWaitsForPoststopTasks(t *testing.T) {
 		"Nomad 1.6":        {stoppingNomad{version: "1.6.2", hook: "poststop", takes: time.Hour}, "purge=true", 0, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				client := testkit.Must(api.NewClient(&api.Config{Address: "http://nomad.invalid", HttpClient: &http.Client{Transport: &c.nomad}}))
 				in := httptest.NewRequestWithContext(t.Context(), http.MethodDelete, "/v1/job/shop?"+c.query, nil)
 				began := time.Now()

@@ -2,9 +2,8 @@ package hostfront
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // testMirror has no event stream, and is current until it stalls.
@@ -36,7 +35,7 @@ func TestHowLongAnEmptyAnswerIsHeld(t *testing.T) {
 		"the mirror stalls":       {never, 20 * time.Second, 25 * time.Second, 30 * time.Second},
 		"the mirror is long dead": {never, -time.Hour, 0, 5 * time.Second},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			changed := make(chan struct{})
 			if tc.allocation != earlier {

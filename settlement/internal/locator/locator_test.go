@@ -7,10 +7,10 @@ import (
 	"fmt"
 	mathrand "math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/geo"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -45,7 +45,7 @@ func (r *rig) must(cmd ledger.Command) {
 }
 
 func withRig(t *testing.T, test func(*rig)) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &rig{T: t, ledger: ledger.New(), key: ed25519.NewKeyFromSeed(make([]byte, 32)), connected: true}
 		r.must(&ledger.CreateSupplier{Name: "lab"})
 		r.must(&ledger.EnrollHost{Name: "h", Supplier: "lab", Class: ledger.ClassCrowd, PublicKey: [32]byte{1}})

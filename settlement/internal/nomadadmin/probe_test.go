@@ -12,13 +12,12 @@ import (
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/internal/nomadtest"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
 func TestAProbeCountsOnlyWhileItIsRecent(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		results := make(chan error)
 		p := newProber(func(context.Context) error { return <-results })
 		go p.Run(t.Context())

@@ -3,12 +3,12 @@ package nomadstate
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/startcode"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
 
@@ -60,7 +60,7 @@ func TestH3_WhichStartsAreSpoiled(t *testing.T) {
 }
 
 func TestH3_ASpoiledStartIsForgotten(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newStory()
 		want := func(when string, n int) {
 			if got := s.Spoiled("acme"); len(got) != n {
@@ -109,7 +109,7 @@ func TestWhichJobsKillCards(t *testing.T) {
 		"a card that vanishes":  {[2]string{"j", "j"}, "b", 0, startcode.GPULost, 1, 0},
 		"a task without a card": {[2]string{"j", "j"}, "b", 0, startcode.GPUCrashed, 0, 0},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newStory()
 			s.add(nomad.JobID{Namespace: "acme", ID: c.jobs[0]}, "a", 1, api.TaskTerminated, startcode.GPUCrashed)
 			<-time.After(c.after)
@@ -138,7 +138,7 @@ func TestAJobCanKillCardsBeforeItIsReady(t *testing.T) {
 }
 
 func TestOneSupplierCannotStopAJobThatRunsElsewhere(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newStory()
 		s.add(acmes, "b", 1, api.TaskStarted, "").ClientStatus = api.AllocClientStatusRunning
 		for _, c := range []struct {

@@ -3,9 +3,9 @@ package reliability
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -66,7 +66,7 @@ func TestT3_WhoIsLostAfterAnOutageOfTheServers(t *testing.T) {
 		"its Nomad client has died":  {outage{clientBack: never, ignoresTask: true}, 5*time.Minute + 2*quarter},
 		"it takes long to stop":      {outage{ignoresTask: true}, never},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			if err := w.j.submit(t.Context(), "other", &ledger.EnrollHost{Name: "other", Supplier: "s", Class: ledger.ClassCrowd, PublicKey: [32]byte{2}}); err != nil {
 				t.Fatal(err)

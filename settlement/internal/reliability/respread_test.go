@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
@@ -32,7 +32,7 @@ func (w *world) twoOnOneHost() *services.Service {
 }
 
 func TestAServiceOnOneHostLosesItsStandbyEverMoreRarely(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		s := w.twoOnOneHost()
 		var mu sync.Mutex

@@ -10,12 +10,12 @@ import (
 	"path"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/internal/admission"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -86,7 +86,7 @@ func (r *region) RoundTrip(request *http.Request) (*http.Response, error) {
 }
 
 func (r *region) run(t *testing.T, d time.Duration) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client := testkit.Must(api.NewClient(&api.Config{Address: "http://nomad.invalid", HttpClient: &http.Client{Transport: r}}))
 		ctx, cancel := context.WithTimeout(t.Context(), d+time.Second)
 		defer cancel()

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
@@ -21,7 +22,6 @@ import (
 
 	"github.com/joulecloud/joule/internal/runjudge"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/internal/volume"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -55,7 +55,7 @@ func newWorld(t *testing.T) *world {
 }
 
 func inVirtualTime(t *testing.T, test func(*testing.T, *world)) {
-	virtualtime.Test(t, func(t *testing.T) { test(t, newWorld(t)) })
+	synctest.Test(t, func(t *testing.T) { test(t, newWorld(t)) })
 }
 
 func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {

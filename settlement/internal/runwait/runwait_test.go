@@ -11,12 +11,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/nomad/api"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/internal/nomadstate"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
@@ -174,7 +174,7 @@ func TestR7_HowLongRunsWait(t *testing.T) {
 		"room after three minutes": {age: time.Second, noRoomFor: 3 * time.Minute, lasts: time.Hour, want: 3 * time.Minute},
 		"no room, and a dead host": {age: time.Second, noRoomFor: time.Hour, lasts: time.Hour, want: DefaultLimit},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.start("run", api.JobTypeBatch)
 			time.Sleep(tc.age)
@@ -187,7 +187,7 @@ func TestR7_HowLongRunsWait(t *testing.T) {
 }
 
 func TestR7_ARunDoesNotWaitForRoomThatTheQueueGivesAway(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.waiter.IsPassed = func(context.Context, *nomadstate.Allocation) (bool, error) { return true, nil }
 		w.start("run", api.JobTypeBatch)
@@ -216,7 +216,7 @@ func TestR7_ServicesDoNotWait(t *testing.T) {
 		"it is drained of its app": {func(w *world) { w.node.Open, w.allocs = false, w.allocs[:1] }, never, nil},
 		"the token may not stop":   {func(w *world) { w.statuses["stop"] = http.StatusForbidden }, lostAfter, []string{stopped[0], "/v1/node/n1/purge"}},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.start("run", api.JobTypeBatch)
 			w.start("app", api.JobTypeService)
@@ -230,7 +230,7 @@ func TestR7_ServicesDoNotWait(t *testing.T) {
 }
 
 func TestR7_ServicesMoveThoughARunCannotBeRead(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		w.start("app", api.JobTypeService)
@@ -242,7 +242,7 @@ func TestR7_ServicesMoveThoughARunCannotBeRead(t *testing.T) {
 }
 
 func TestR7_AFailedCallIsRepeated(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		w.start("app", api.JobTypeService)
@@ -259,7 +259,7 @@ func TestR7_AFailedCallIsRepeated(t *testing.T) {
 }
 
 func TestR7_ANewLeaderContinuesTheWait(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		time.Sleep(time.Hour)
@@ -281,7 +281,7 @@ func TestR7_OutagesAddUp(t *testing.T) {
 		"15 s every 30 min":   {15 * time.Second, 30 * time.Minute, 1000},
 		"5 minutes each hour": {5 * time.Minute, 55 * time.Minute, 1000},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			w.start("run", api.JobTypeBatch)
 			time.Sleep(time.Hour)
@@ -299,7 +299,7 @@ func TestR7_OutagesAddUp(t *testing.T) {
 
 // Package reliability purges a connected host whose Nomad client doesn't answer. That client needs a moment after an outage.
 func TestR7_ADeadNomadClientHoldsNoRun(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		time.Sleep(time.Hour)
@@ -315,7 +315,7 @@ func TestR7_ADeadNomadClientHoldsNoRun(t *testing.T) {
 }
 
 func TestR7_AWaitIsNotPaidIfItsRunIsGivenUp(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		w.start("app", api.JobTypeService)
@@ -338,7 +338,7 @@ func TestR7_AWaitIsNotPaidIfItsRunIsGivenUp(t *testing.T) {
 
 // If many hosts fall silent together, the first eviction comes minutes later.
 func TestR7_AnOutageThatIsNoticedLateIsNotPaid(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		time.Sleep(15 * time.Second)
@@ -352,7 +352,7 @@ func TestR7_AnOutageThatIsNoticedLateIsNotPaid(t *testing.T) {
 }
 
 func TestR7_AWaitOnADrainedNodeIsNotPaidEither(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.start("run", api.JobTypeBatch)
 		time.Sleep(time.Hour)

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -231,7 +231,7 @@ func TestV2_AnUnreadCallExpiresWithItsRecord(t *testing.T) {
 }
 
 func TestV2_NoCountDropsASnapshotInUse(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &record{}
 		add := func(id uint64) {
 			r.add(&joulev1.VolumeSnapshot{Id: id})

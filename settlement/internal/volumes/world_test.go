@@ -19,13 +19,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/bucket"
 	"github.com/joulecloud/joule/internal/memorys3"
 	"github.com/joulecloud/joule/internal/presigned"
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/internal/volume"
 	"github.com/joulecloud/joule/internal/volume/remote"
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
@@ -100,7 +100,7 @@ func inVirtualTime(t *testing.T, test func(*world)) {
 	if *usesStoreInVirtualTime {
 		store = &clockRelay{key: inRealTime(t).key}
 	}
-	virtualtime.Test(t, func(t *testing.T) { test(newWorldOn(t, store)) })
+	synctest.Test(t, func(t *testing.T) { test(newWorldOn(t, store)) })
 }
 
 // newServer returns one that knows only what the bucket has.

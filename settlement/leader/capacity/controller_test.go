@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/services"
@@ -257,7 +257,7 @@ func TestPoolFollowsDemand(t *testing.T) {
 
 // The last task's end makes the controller ask Nomad about the group. A request can arrive before the answer.
 func TestRequestDuringACallToNomadWakesThePool(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, nomad.Scaling{Max: 8, Target: 10, Idle: time.Second, Standby: 1}, 1)
 		tick := func() {
 			time.Sleep(time.Second)
@@ -372,7 +372,7 @@ func TestS8_StandbysWithGPUsNeedSlots(t *testing.T) {
 		"asleep":                 {policy: nomad.Scaling{Max: 20, Standby: 1}, gpus: 1, want: [2]int{0, 0}},
 	} {
 		tc.policy.Target, tc.policy.Idle = 10, 10*time.Second
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, tc.policy, 0)
 			w.gpus, w.asks = tc.gpus, tc.asks
 			w.run(20)
@@ -390,7 +390,7 @@ func TestS8_StandbysWithGPUsNeedSlots(t *testing.T) {
 }
 
 func TestS8_APausedDeploymentKeepsNoFreeCard(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, nomad.Scaling{Max: 1, Standby: 1, Target: 10, Idle: 10 * time.Second}, 0)
 		w.gpus, w.refuses = 1, nomad.ErrBusy
 		w.run(1)

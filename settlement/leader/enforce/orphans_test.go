@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testkit"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 )
@@ -115,7 +115,7 @@ func TestU11_ATaskIsNotPaidLongAfterItsAllocation(t *testing.T) {
 		"its client couldn't hear of that": {orphanWorld{nomadBack: time.Hour}, time.Hour + toStop},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := &tc.world
 				w.runForADay(t)
 				if w.closedAt < tc.want || w.closedAt > tc.want+2*orphansEvery || tc.want == 0 && w.closedAt != 0 {
@@ -140,7 +140,7 @@ func TestU11_AnUnreachableHostsLeaseGetsADeadline(t *testing.T) {
 		"its allocation runs again":     {orphanWorld{forgotten: true, runsAgain: time.Hour}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := &tc.world
 				w.hostBack = 48 * time.Hour
 				w.runForADay(t)
@@ -156,7 +156,7 @@ func TestU11_AnUnreachableHostsLeaseGetsADeadline(t *testing.T) {
 
 func TestR7_AWaitingRunKeepsItsDeadlineUntilItsHostReturns(t *testing.T) {
 	for hostBack, isKept := range map[time.Duration]bool{2 * time.Hour: false, 48 * time.Hour: true} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := &orphanWorld{forgotten: true, runsAgain: time.Hour, isCutOff: true, hostBack: hostBack}
 			w.runForADay(t)
 			if lease, _ := w.ledger.Lease(1); (lease.Deadline != 0) != isKept {
@@ -177,7 +177,7 @@ func TestAStopThroughNomadIsNotAnOperators(t *testing.T) {
 		"holding a slot during an upgrade": {orphanWorld{slots: 1, hasOldServer: true}, ledger.CloseOperator},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				tc.world.runForADay(t)
 				if lease, _ := tc.world.ledger.Lease(1); lease.Reason != tc.want {
 					t.Errorf("the lease was closed with reason %d, want %d", lease.Reason, tc.want)
@@ -197,7 +197,7 @@ func TestR7_AHostThatReportsToAnotherServerIsBack(t *testing.T) {
 }
 
 func TestR7_OldRefusedTimeDoesNotEndAWait(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &orphanWorld{runs: true, hostBack: 48 * time.Hour}
 		w.runForADay(t)
 		o := &Orphans{Node: w, Mirror: w, Heard: w.heard, IsCutOff: func(string) bool { return true }}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/joulecloud/joule/internal/testseed"
-	"github.com/joulecloud/joule/internal/virtualtime"
 )
 
 // A seed must give the same run every time. Virtual time doesn't see to that: goroutines that wake
@@ -45,7 +44,7 @@ func (w *world) dice(purpose ...int) *rand.Rand {
 
 func TestASeedGivesOneRun(t *testing.T) {
 	story := func() (lines []string) {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, testseed.Get(t), 6, 3)
 			defer w.close()
 			held, _ := w.run(time.Minute, true)

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/internal/testseed"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
 )
@@ -33,7 +33,7 @@ func TestS1_T1_OneHolderWhateverBreaks(t *testing.T) {
 	}
 	for seed := from; seed < from+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, seed, pools, 3)
 				defer w.close()
 				held, looks := w.run(length, true)
@@ -106,7 +106,7 @@ func TestT3_ObserversFaultsMoveNothing(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, 10, 3)
 				defer w.close()
 				time.AfterFunc(10*time.Second, func() { fault(w) })
@@ -150,7 +150,7 @@ func TestSilentHostsAreReplaced(t *testing.T) {
 // replaceSilentHosts returns how long each slot was without a holder whose host fell silent
 // by itself.
 func replaceSilentHosts(t *testing.T, seed uint64) (gaps []time.Duration) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, seed, 10, 3)
 		defer w.close()
 		// Until then the servers may have granted long terms before their start.

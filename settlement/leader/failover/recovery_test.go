@@ -3,10 +3,10 @@ package failover_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/driver/standby"
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
 )
@@ -28,7 +28,7 @@ func TestM16_SlotsGoToThoseWhoRunThem(t *testing.T) {
 		"a liar beside a living holder": {[3]state{{1, 0}, {7, 0}}, 0, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, 1, 3)
 				defer w.close()
 				w.setWAN(wan{roundTrip: 2 * time.Millisecond})
@@ -66,7 +66,7 @@ func TestM16_SlotsGoToThoseWhoRunThem(t *testing.T) {
 
 func TestADrillWaitsForALeaderThatHasJustSeenARecovery(t *testing.T) {
 	for slot, want := range map[uint16]error{1: nil, 2: failover.ErrNoSlot} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, 1, 3)
 			defer w.close()
 			w.setWAN(wan{roundTrip: 2 * time.Millisecond})

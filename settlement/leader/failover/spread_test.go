@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/internal/market"
 	"github.com/joulecloud/joule/settlement/leader/failover"
 	"github.com/joulecloud/joule/settlement/ledger"
@@ -57,7 +57,7 @@ func TestPlannedMoves(t *testing.T) {
 		{slots: 1, members: "a1:unready x1 b1", want: "L1>L3 not ready, workload;"},
 		{slots: 1, members: "a1 b1 x1", promote: true, want: "L1>L3 promoted, none;"},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1, 0, 1)
 			w.close()
 			s, wit := w.servers[0], witness.New()

@@ -2,9 +2,9 @@ package failover_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/witness"
 	"github.com/joulecloud/joule/tools/longtest"
@@ -88,7 +88,7 @@ func TestLongLines(t *testing.T) {
 		"servers 300 ms apart": {wan{roundTrip: 2 * ms, serversApart: 300 * ms}, 2400 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
-			virtualtime.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1, 2, 3)
 				defer w.close()
 				w.setWAN(tt.wan)
@@ -109,7 +109,7 @@ func TestLongLines(t *testing.T) {
 
 // What the other servers said in an earlier silence doesn't count in the next one.
 func TestT3_TheLeaderAloneSuspendsNobody(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 3)
 		defer w.close()
 		w.setWAN(wan{roundTrip: 2 * time.Millisecond})
@@ -126,7 +126,7 @@ func TestT3_TheLeaderAloneSuspendsNobody(t *testing.T) {
 // A supplier may pretend to have a slow line, to keep slots through its outages. Its standby is
 // passed over, and its holder loses the slot after the longest term, whatever it asks for.
 func TestPretendedSlowLine(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1, 1, 3)
 		defer w.close()
 		w.setWAN(wan{roundTrip: 2 * time.Millisecond})

@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/overview"
 	"github.com/joulecloud/joule/settlement/wire"
@@ -98,7 +97,7 @@ func (c *cluster) want(texts ...string) {
 }
 
 func inCluster(t *testing.T, test func(*cluster)) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, l: ledger.New(), depose: func() {}}
 		for _, address := range []string{"dead", "alive"} {
 			_, _ = c.Submit(t.Context(), ledger.Envelope{Key: address, Command: &ledger.AddReceiver{Party: ledger.PartyTreasury, Channel: ledger.ChannelWebhook, Address: address}})

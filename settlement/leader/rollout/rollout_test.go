@@ -5,9 +5,9 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/ledger"
 	"github.com/joulecloud/joule/settlement/nomad"
 	"github.com/joulecloud/joule/settlement/witness"
@@ -34,7 +34,7 @@ func (w *world) Member(context.Context, string, string) (nomad.Rollout, bool, er
 // S4, D1: a host that says for ever that its task starts gets overtime without a gap, up to the
 // job's limit. It hears that the task is unwanted only when Nomad says so.
 func TestMemberThatStartsForEver(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &world{l: ledger.New(), wanted: true}
 		open := func(alloc string) ledger.Command {
 			return &ledger.OpenLease{Host: "h1", Namespace: "acme", Job: "j", Group: "g", Task: "t", Alloc: alloc, Invocation: "i", Resources: ledger.Resources{MilliCores: 1000}, Slots: 1}

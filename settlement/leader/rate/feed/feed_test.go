@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/joulecloud/joule/internal/virtualtime"
 	"github.com/joulecloud/joule/settlement/leader/rate"
 )
 
@@ -367,7 +366,7 @@ func (r roundTripper) RoundTrip(req *http.Request) (*http.Response, error) { ret
 
 // Run keeps its interval and ends with its context.
 func TestRun(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := &market{now: time.UnixMilli(1)}
 		cfg := Default()
 		asked := make(chan struct{}, 100)
