@@ -160,9 +160,9 @@ func TestInitTakesABucketAndSaysWhatRemains(t *testing.T) {
 	m.prints(2, line+" --volumes https://s3.test/b", "both are required")
 	line += " --s3-access-key lab --s3-secret-key-file s3.key"
 	for flags, want := range map[string]string{
-		"--volumes 10.0.0.1/b":         `--volumes: want .*"10.0.0.1/b"`,
-		"--volumes s3://lab/b":         "volumes.s3.url: want https",
-		"--volumes http://192.0.2.1/b": "volumes.s3.url: want https",
+		"--volumes 10.0.0.1/b":                                        `--volumes: want .*"10.0.0.1/b"`,
+		"--volumes s3://lab/b":                                        "volumes.s3.url: want https",
+		"--volumes http://192.0.2.1/b":                                "volumes.s3.url: want https",
 		"--volumes http://10.0.0.1/b --backup-to http://10.0.0.1/old": "backup.s3.url: want https",
 	} {
 		m.prints(2, line+" "+flags, want)

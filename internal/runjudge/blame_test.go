@@ -32,12 +32,12 @@ func onHosts(n int, code string) (text string) {
 
 func TestR4_ASpoiledStartUsesUpNoTry(t *testing.T) {
 	for starts, want := range map[string]bool{
-		"a:bad_job b:bad_job":                         true,
-		"a:bad_job b:bad_job c:bad_job":               false,
-		"a:start_failed b:newer_code c:start_failed":  false,
-		"a:host_failed b:host_failed c:start_failed":  true,
-		"a:start_failed b:start_failed c:host_failed": true,
-		"a:cannot_pay": false,
+		"a:bad_job b:bad_job":                          true,
+		"a:bad_job b:bad_job c:bad_job":                false,
+		"a:start_failed b:newer_code c:start_failed":   false,
+		"a:host_failed b:host_failed c:start_failed":   true,
+		"a:start_failed b:start_failed c:host_failed":  true,
+		"a:cannot_pay":                                 false,
 		strings.Repeat("a:gpu_withheld ", refusalsMax): false, // it stays, for the host's other cards
 		strings.Repeat("a:gpu_withheld ", 6):           true,
 		onHosts(9, "host_failed"):                      true,
