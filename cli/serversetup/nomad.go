@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"uuid"
 
 	joulev1 "github.com/joulecloud/joule/settlement/api/joule/v1"
 	"github.com/joulecloud/joule/settlement/provision"
@@ -170,8 +171,7 @@ func addNomad(files *joulev1.ServerFiles, tempDir string) error {
 			return err
 		}
 	}
-	id := randomBytes(16) // Nomad wants a token in the form of a UUID
-	files.Files["nomad.token"] = fmt.Appendf(nil, "%x-%x-%x-%x-%x\n", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	files.Files["nomad.token"] = []byte(uuid.NewV4().String() + "\n") // Nomad wants a token in the form of a UUID
 	files.Files[nomadGossipKey] = []byte(base64.StdEncoding.EncodeToString(randomBytes(32)) + "\n")
 	files.Config = append(files.Config, sharedNomadConfig...)
 	return nil

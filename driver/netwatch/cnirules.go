@@ -21,11 +21,8 @@ type rule struct {
 
 // target is what the rule jumps to.
 func (r rule) target() string {
-	i := strings.LastIndex(r.Spec, "-j ")
-	if i < 0 {
-		return ""
-	}
-	target, _, _ := strings.Cut(r.Spec[i+len("-j "):], " ")
+	_, jump, _ := strings.CutLast(r.Spec, "-j ")
+	target, _, _ := strings.Cut(jump, " ")
 	return target
 }
 

@@ -85,7 +85,7 @@ func (c *Config) imageRef() string {
 	for _, hub := range []string{"docker.io/", "library/"} { // docker save leaves them out
 		ref = strings.TrimPrefix(ref, hub)
 	}
-	if i := strings.LastIndexByte(ref, ':'); i < 0 || strings.ContainsRune(ref[i:], '/') {
+	if _, tag, found := strings.CutLast(ref, ":"); !found || strings.Contains(tag, "/") {
 		ref += ":latest"
 	}
 	return archiveScheme + "local/" + strings.TrimPrefix(c.Load, "/local/") + ":" + ref

@@ -90,14 +90,13 @@ func (s *Streams) serveMySQL(client *mysqlConn, cfg *tls.Config) error {
 // mysqlService returns the service that the user names after an @, which it removes, or else
 // that of the server name.
 func (s *Streams) mysqlService(login *mysqlLogin, name string) (*service, error) {
-	if at := strings.LastIndexByte(login.user, '@'); at >= 0 {
+	if user, named, found := strings.CutLast(login.user, "@"); found {
 		s.h.table.AwaitReady(s.ctx) // if it isn't, tcpService says so
-		named := login.user[at+1:]
 		if !s.h.table.Serves(named) {
 			named = strings.TrimSuffix(named, s.h.table.domain) + s.h.table.domain
 		}
 		if !s.h.table.Serves(name) || s.h.table.Serves(named) {
-			login.user, name = login.user[:at], named
+			login.user, name = user, named
 		}
 	}
 	if name == "" {

@@ -4,8 +4,8 @@ import "strings"
 
 // ParentOf is the job that a job is a run of, by its name; "": none.
 func ParentOf(job string) string {
-	if i := strings.LastIndexByte(job, '/'); i > 0 && IsRun(job[i+1:]) {
-		return job[:i]
+	if parent, run, found := strings.CutLast(job, "/"); found && IsRun(run) {
+		return parent
 	}
 	return ""
 }

@@ -20,12 +20,11 @@ const launchDelay = 5 * time.Second
 
 // RunTime returns when a run of a periodic job was due, which Nomad puts into its ID. It is zero for another job.
 func RunTime(id string) time.Time {
-	const mark = "/periodic-"
-	at := strings.LastIndex(id, mark)
-	if at < 0 {
+	_, launch, found := strings.CutLast(id, "/periodic-")
+	if !found {
 		return time.Time{}
 	}
-	seconds, err := strconv.ParseInt(id[at+len(mark):], 10, 64)
+	seconds, err := strconv.ParseInt(launch, 10, 64)
 	if err != nil {
 		return time.Time{}
 	}
