@@ -45,6 +45,10 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Close leaves the client's body to abandon. ReverseProxy calls it before the answer is flushed, and closing
+// an HTTP/1 body reads its rest. Without a deadline, a client that stalls would keep its handler for ever.
+func (u *upload) Close() error { return nil }
+
 func (u *upload) begin() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -94,7 +98,7 @@ func (u *upload) abandon() {
 	if !ended && !u.multiplexed { // over HTTP/1, Close reads some of the rest
 		_ = u.control.SetReadDeadline(time.Now().Add(abandonWait))
 	}
-	_ = u.Close()
+	_ = u.ReadCloser.Close()
 }
 
 const abandonWait = 200 * time.Millisecond
