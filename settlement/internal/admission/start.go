@@ -16,21 +16,23 @@ import (
 // startRules has the fields with which Nomad would place a job that then fails on every host. A rule converts its
 // field, or returns why the job is refused. TestEveryFieldHasADecision lists all other fields.
 var startRules = map[string]func(at *site, block any) error{
-	"NetworkResource.Hostname":    on(moveHostname),
-	"NetworkResource.Mode":        on(convertModeNone),
-	"Port.HostNetwork":            on(warnOfHostNetwork),
-	"Service.AddressMode":         on(func(at *site, s *api.Service) error { return at.checkAddressMode(s.AddressMode) }),
-	"Service.Identity":            on(dropServiceIdentity),
-	"Service.PortLabel":           on(checkServicePort),
-	"ServiceCheck.AddressMode":    on(func(at *site, c *api.ServiceCheck) error { return at.checkAddressMode(c.AddressMode) }),
-	"Task.Config":                 on(checkConfig),
-	"Task.KillSignal":             on(checkKillSignal),
-	"TaskArtifact.Chown":          on(dropChown),
-	"TaskArtifact.GetterInsecure": on(warnOfInsecure),
-	"Template.DestPath":           on(checkTemplateDestination),
-	"Template.Envvars":            on(checkEnvTemplate),
-	"Template.SourcePath":         on(checkTemplateSource),
-	"VolumeMount.PropagationMode": on(checkPropagation),
+	"ChangeScript.RunOnFirstRender": on(dropRunOnFirstRender),
+	"NetworkResource.Hostname":      on(moveHostname),
+	"NetworkResource.Mode":          on(convertModeNone),
+	"Port.HostNetwork":              on(warnOfHostNetwork),
+	"Service.AddressMode":           on(func(at *site, s *api.Service) error { return at.checkAddressMode(s.AddressMode) }),
+	"Service.Identity":              on(dropServiceIdentity),
+	"Service.PortLabel":             on(checkServicePort),
+	"ServiceCheck.AddressMode":      on(func(at *site, c *api.ServiceCheck) error { return at.checkAddressMode(c.AddressMode) }),
+	"Task.Config":                   on(checkConfig),
+	"Task.KillSignal":               on(checkKillSignal),
+	"TaskArtifact.Chown":            on(dropChown),
+	"TaskArtifact.GetterInsecure":   on(warnOfInsecure),
+	"Template.DestPath":             on(checkTemplateDestination),
+	"Template.Envvars":              on(checkEnvTemplate),
+	"Template.SourcePath":           on(checkTemplateSource),
+	"VolumeMount.PropagationMode":   on(checkPropagation),
+	"WorkloadIdentity.ExtraClaims":  on(dropExtraClaims),
 }
 
 // on makes a rule of a function for one type of block.
@@ -159,6 +161,18 @@ func dropServiceIdentity(at *site, service *api.Service) error {
 		service.Identity = nil
 		at.warn("is ignored, since Joule has no Consul")
 	}
+	return nil
+}
+
+// dropRunOnFirstRender removes an untried field. CheckFields has warned of it.
+func dropRunOnFirstRender(_ *site, script *api.ChangeScript) error {
+	script.RunOnFirstRender = nil
+	return nil
+}
+
+// dropExtraClaims removes an untried field. CheckFields has warned of it.
+func dropExtraClaims(_ *site, identity *api.WorkloadIdentity) error {
+	identity.ExtraClaims = nil
 	return nil
 }
 

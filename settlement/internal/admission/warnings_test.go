@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/nomad/api"
+
+	"github.com/joulecloud/joule/internal/testkit"
 )
 
 func TestNoFieldIsLostSilently(t *testing.T) {
@@ -88,5 +90,25 @@ func TestJobIsKeptAwayFromConsulWithWarnings(t *testing.T) {
 	task := group.Tasks[0]
 	if group.Consul != nil || task.Consul != nil || group.Services[0].Provider != "nomad" || task.Services[0].Provider != "nomad" {
 		t.Error("the job still uses Consul")
+	}
+}
+
+func TestAnUntriedFieldIsRemovedWithAWarning(t *testing.T) {
+	for field, block := range map[string]string{
+		"RunOnFirstRender": `"Templates":[{"DestPath":"local/a","EmbeddedTmpl":"a","ChangeScript":{"RunOnFirstRender":true}}]`,
+		"ExtraClaims":      `"Identity":{"ExtraClaims":["a"]}`,
+	} {
+		job := jobWithGroup(t, tasksWith(Driver, `"image":"busybox"`, ","+block))
+		unknownFields := func() []NewField { return NewFields(testkit.Must(json.Marshal(job)), job) }
+		warnings, err := CheckFields(unknownFields(), "2.0.3")
+		if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], field+`": is ignored`) {
+			t.Errorf("%s: got the warnings %q, %v", field, warnings, err)
+		}
+		if _, err := MakeStartable(job); err != nil {
+			t.Fatal(err)
+		}
+		if left := unknownFields(); len(left) > 0 {
+			t.Errorf("%s: the job still has %v", field, left)
+		}
 	}
 }
