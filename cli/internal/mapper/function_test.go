@@ -44,7 +44,7 @@ func TestAFunctionsLines(t *testing.T) {
 		resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {linesType}}, Body: io.NopCloser(strings.NewReader(c.body))}
 		var a answer
 		err := s.readBody(resp, &input{}, &a)
-		if got := fmt.Sprintf("%s|%d|%s|%s|%v", notes, resp.StatusCode, a.body, a.exception, err); got != c.want {
+		if got := fmt.Sprintf("%s|%d|%s|%s|%v", notes, resp.StatusCode, a.body, []byte(a.exception), err); got != c.want {
 			t.Errorf("%.40q: got %.80s, want %s", c.body, got, c.want)
 		}
 	}
