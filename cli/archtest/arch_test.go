@@ -199,7 +199,7 @@ var table = map[string]rule{
 
 	"internal/bucket":             {ours: apis[:1]},
 	"internal/presigned":          {ours: []string{apis[0], "internal/bucket"}, theirs: []string{"golang.org/x/sync/semaphore", "golang.org/x/time/rate"}},
-	"internal/volume":             {theirs: []string{"github.com/klauspost/compress/zstd", "lukechampine.com/blake3"}},
+	"internal/volume":             {theirs: []string{"github.com/klauspost/compress/zstd", "golang.org/x/text/unicode/rangetable", "lukechampine.com/blake3"}},
 	"internal/volume/remote":      {ours: []string{apis[0], "internal/bucket", "internal/presigned"}},
 	"settlement/internal/volumes": {ours: []string{apis[0], "internal/bucket", "settlement/ledger"}, theirs: []string{"golang.org/x/sync/errgroup", "golang.org/x/sync/semaphore", "golang.org/x/sync/singleflight", "google.golang.org/protobuf"}},
 	"internal/dotenv":             {},

@@ -147,7 +147,9 @@ func compressedMark() []byte {
 }
 
 // Summary adds up the entries.
-func (m *Manifest) Summary() (s Summary) {
+func (m *Manifest) Summary() Summary { return m.summaryAs(hashedUnicode) }
+
+func (m *Manifest) summaryAs(unicodeVersion string) (s Summary) {
 	content := blake3.New(len(s.Content), nil)
 	places := map[Object]int{}
 	use := func(r Range) {
@@ -160,7 +162,8 @@ func (m *Manifest) Summary() (s Summary) {
 	}
 	for _, e := range m.Entries {
 		s.Files++
-		_, _ = fmt.Fprintf(content, "%q %q %d %d\n", e.Name, e.Link, e.Mode, len(e.Pieces)) // a hash takes every write
+		name, link := quoteAs(unicodeVersion, e.Name), quoteAs(unicodeVersion, e.Link)
+		_, _ = fmt.Fprintf(content, "%s %s %d %d\n", name, link, e.Mode, len(e.Pieces)) // a hash takes every write
 		for _, p := range e.Pieces {
 			_, _ = content.Write(p.Hash[:])
 			s.Bytes += uint64(p.Size)
@@ -292,7 +295,7 @@ func decode(stored []byte, in io.Reader) (*Manifest, error) {
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) { // an unread part would be trusted without a check
 		return nil, damaged("its manifest doesn't end after its files")
 	}
-	if !m.Summary().equal(claimed) {
+	if !m.Summary().equal(claimed) && !m.summaryAs(go126Unicode).equal(claimed) {
 		return nil, damaged("its manifest's summary doesn't match its files")
 	}
 	return m, nil
