@@ -173,6 +173,7 @@ func (a *auditor) replayBlock(f journal.Frame) {
 	for i := range b.Envelopes {
 		results = append(results, a.replay.Apply(b.Time, &b.Envelopes[i]))
 	}
+	wire.KeepStoredEscapes(results, b.Results)
 	entries := a.replay.TakeEntries()
 	// Equal bytes mean equal blocks, and encoding is the cheapest comparison.
 	again := wire.Block{Seq: b.Seq, Index: b.Index, Time: a.replay.Now(), Envelopes: b.Envelopes, Results: results, Entries: entries}

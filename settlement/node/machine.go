@@ -64,6 +64,7 @@ func (m *machine) Apply(index uint64, data []byte) any {
 		res.Records = slices.Clone(res.Records) // the ledger reuses them
 		results = append(results, res)
 	}
+	m.keepStoredEscapes(results)
 	b := wire.Block{
 		Seq: m.block + 1, Index: index, Time: m.ledger.Now(),
 		Envelopes: m.batch.Envelopes, Results: results, Entries: m.ledger.TakeEntries(),
@@ -79,6 +80,19 @@ func (m *machine) Apply(index uint64, data []byte) any {
 		m.hashes.start(m)
 	}
 	return results
+}
+
+// keepStoredEscapes lets the next block's results match the journal, if that has the block already; mu is held.
+func (m *machine) keepStoredEscapes(results []ledger.Result) {
+	if !slices.ContainsFunc(results, wire.HasUnicode) {
+		return
+	}
+	for stored, err := range m.journal.Blocks(m.block + 1) {
+		if err == nil { // otherwise Append still compares the digests
+			wire.KeepStoredEscapes(results, stored.Results)
+		}
+		return
+	}
 }
 
 // fail ends the machine's work; mu is held.
