@@ -77,14 +77,25 @@ func checkJSON(b []byte) (line int, _ error) {
 		if errors.Is(err, io.EOF) {
 			return 0, nil
 		}
-		if err == nil {
-			err = s.takeJSON(token)
-		}
 		if err != nil {
-			return 1 + bytes.Count(b[:d.InputOffset()], []byte("\n")), err
+			return locateSyntaxError(b, d.InputOffset(), err)
+		}
+		if err := s.takeJSON(token); err != nil {
+			return lineAt(b, d.InputOffset()), err
 		}
 	}
 }
+
+// locateSyntaxError finds the faulty character. A decoder only knows where its last good token ended.
+func locateSyntaxError(b []byte, lastToken int64, err error) (line int, _ error) {
+	syntax, found := errors.AsType[*json.SyntaxError](json.Unmarshal(b, new(json.RawMessage)))
+	if !found || syntax.Offset <= lastToken {
+		return lineAt(b, lastToken), err
+	}
+	return lineAt(b, syntax.Offset-1), syntax
+}
+
+func lineAt(b []byte, offset int64) int { return 1 + bytes.Count(b[:offset], []byte("\n")) }
 
 func checkHCL(b []byte, lex func([]byte, string, hcl.Pos) (hclsyntax.Tokens, hcl.Diagnostics)) (line int, _ error) {
 	afterComments := b[max(0, bytes.LastIndex(b, []byte("*/"))):]

@@ -126,3 +126,17 @@ func TestOrdinaryFilesPass(t *testing.T) {
 		}
 	}
 }
+
+func TestAnErrorInJSONNamesItsLine(t *testing.T) {
+	for text, want := range map[string]int{
+		"{\"a\":1,\n\n// c\n\"b\":1}": 3,
+		"{\n\"a\":1\n\"b\":2}":        3,
+		"{\n\"a\":1,\n\n}":            4,
+		"[\n1,\n\n'a']":               4,
+		"{\n\"a\":\n\"b\nc\"}":        3,
+	} {
+		if line, err := checkJSON([]byte(text)); err == nil || line != want {
+			t.Errorf("%q: got line %d, %v; want line %d", text, line, err, want)
+		}
+	}
+}
