@@ -58,6 +58,7 @@ func TestBadInput(t *testing.T) {
 	line := "GET / HTTP/1.1\r\nHost: " + address + "\r\n"
 	for name, tc := range map[string]struct{ text, want string }{
 		"a long header":         {line + "X: " + strings.Repeat("x", 20<<10) + "\r\n\r\n", "431 "},
+		"many short headers":    {line + strings.Repeat("Keep-Alive: x\r\n", 600) + "Connection: close\r\n\r\n", "200 "}, // the task never sees these
 		"no HTTP":               {"\x16\x03\x01\x00\x00\r\n\r\n", "400 "},
 		"two lengths":           {line + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n", "400 "},
 		"length and chunks":     {"POST / HTTP/1.1\r\nHost: " + address + "\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n0\r\n\r\n", "200 "},

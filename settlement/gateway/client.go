@@ -45,8 +45,8 @@ func (u *upload) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Close leaves the client's body to abandon. ReverseProxy calls it before the answer is flushed, and closing
-// an HTTP/1 body reads its rest. Without a deadline, a client that stalls would keep its handler for ever.
+// Close does nothing; the abandon method closes the client's body, with a deadline. ReverseProxy calls Close before
+// the answer is flushed, and closing an HTTP/1 body reads its rest. A client that stalls would keep its handler for ever.
 func (u *upload) Close() error { return nil }
 
 func (u *upload) begin() bool {

@@ -16,6 +16,7 @@ func NewServer(l Limits, h http.Handler, log *slog.Logger) *http.Server {
 	s := &http.Server{Handler: withBodyDeadline(h, l.Stall), Protocols: new(http.Protocols), MaxHeaderBytes: l.HeaderBytes, ReadHeaderTimeout: l.HeaderTime, IdleTimeout: l.Idle,
 		HTTP2: &http.HTTP2Config{WriteByteTimeout: l.Stall}, ConnContext: probeByTCP,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)} // clients' errors aren't the operator's
+	s.MaxHeaderValueCount = l.HeaderBytes // only their size is limited, where Go would also refuse more than 500
 	s.Protocols.SetHTTP1(true)
 	s.Protocols.SetHTTP2(true)
 	s.Protocols.SetUnencryptedHTTP2(true)
