@@ -40,9 +40,9 @@ var addedIn = map[string]string{
 	"WorkloadIdentity.TTL":               "1.7.0",
 }
 
-// untried has the fields of Nomad's client library that no Nomad in Joule's tests knows. Nothing shows what a host
-// does with them, so they count as unknown. startRules removes those that CheckFields doesn't refuse.
-var untried = []string{"ChangeScript.RunOnFirstRender", "TaskGroup.MaxRunDuration", "WorkloadIdentity.ExtraClaims"}
+// untestedFields has the fields of Nomad's client library that no Nomad in Joule's tests knows. Nothing shows what
+// a host does with them, so they count as unknown, and startRules removes them.
+var untestedFields = []string{"ChangeScript.RunOnFirstRender", "TaskGroup.MaxRunDuration", "WorkloadIdentity.ExtraClaims"}
 
 // runTimeLimits are the fields without which a task would run, and cost money, for longer than its job says.
 // The values are their names in a job file.
@@ -131,7 +131,7 @@ func (f *fieldFinder) walkObject(path string, object map[string]any, t reflect.T
 		}
 		limit, isLimit := runTimeLimits[strings.ToLower(t.Name()+"."+key)]
 		field, known := t.FieldByNameFunc(func(name string) bool { return strings.EqualFold(name, key) }) // as encoding/json matches
-		if !known || slices.Contains(untried, t.Name()+"."+field.Name) {
+		if !known || slices.Contains(untestedFields, t.Name()+"."+field.Name) {
 			name := fmt.Sprintf("%.64q", key)
 			if isLimit {
 				name = limit

@@ -28,6 +28,7 @@ var startRules = map[string]func(at *site, block any) error{
 	"Task.KillSignal":               on(checkKillSignal),
 	"TaskArtifact.Chown":            on(dropChown),
 	"TaskArtifact.GetterInsecure":   on(warnOfInsecure),
+	"TaskGroup.MaxRunDuration":      on(dropMaxRunDuration),
 	"Template.DestPath":             on(checkTemplateDestination),
 	"Template.Envvars":              on(checkEnvTemplate),
 	"Template.SourcePath":           on(checkTemplateSource),
@@ -164,13 +165,19 @@ func dropServiceIdentity(at *site, service *api.Service) error {
 	return nil
 }
 
-// dropRunOnFirstRender removes an untried field. CheckFields has warned of it.
+// dropMaxRunDuration removes an untested field. CheckFields has refused it, unless it is zero.
+func dropMaxRunDuration(_ *site, group *api.TaskGroup) error {
+	group.MaxRunDuration = nil
+	return nil
+}
+
+// dropRunOnFirstRender removes an untested field. CheckFields has warned of it.
 func dropRunOnFirstRender(_ *site, script *api.ChangeScript) error {
 	script.RunOnFirstRender = nil
 	return nil
 }
 
-// dropExtraClaims removes an untried field. CheckFields has warned of it.
+// dropExtraClaims removes an untested field. CheckFields has warned of it.
 func dropExtraClaims(_ *site, identity *api.WorkloadIdentity) error {
 	identity.ExtraClaims = nil
 	return nil

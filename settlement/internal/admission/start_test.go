@@ -25,7 +25,7 @@ var (
 	// Convert, Check or the front look at these.
 	checkedFields = map[string]string{
 		"Job":                   "Region Namespace ID Type Priority Datacenters NodePool Constraints Affinities TaskGroups Meta ParentID Dispatched Payload",
-		"TaskGroup":             "Count Constraints Affinities Tasks Volumes Networks Meta Services ShutdownDelay MaxRunDuration",
+		"TaskGroup":             "Count Constraints Affinities Tasks Volumes Networks Meta Services ShutdownDelay",
 		"Task":                  "Name Driver Lifecycle Constraints Affinities Services Resources Meta Artifacts Templates ShutdownDelay Identity Identities",
 		"Constraint":            "LTarget",
 		"Affinity":              "LTarget",

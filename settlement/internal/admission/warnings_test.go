@@ -93,7 +93,7 @@ func TestJobIsKeptAwayFromConsulWithWarnings(t *testing.T) {
 	}
 }
 
-func TestAnUntriedFieldIsRemovedWithAWarning(t *testing.T) {
+func TestAnUntestedFieldIsRemovedWithAWarning(t *testing.T) {
 	for field, block := range map[string]string{
 		"RunOnFirstRender": `"Templates":[{"DestPath":"local/a","EmbeddedTmpl":"a","ChangeScript":{"RunOnFirstRender":true}}]`,
 		"ExtraClaims":      `"Identity":{"ExtraClaims":["a"]}`,
@@ -110,5 +110,12 @@ func TestAnUntriedFieldIsRemovedWithAWarning(t *testing.T) {
 		if left := unknownFields(); len(left) > 0 {
 			t.Errorf("%s: the job still has %v", field, left)
 		}
+	}
+}
+
+func TestARunTimeLimitOfZeroIsRemoved(t *testing.T) {
+	job := jobWithGroup(t, `"MaxRunDuration":0`)
+	if _, err := MakeStartable(job); err != nil || job.TaskGroups[0].MaxRunDuration != nil {
+		t.Errorf("got %v, %v", job.TaskGroups[0].MaxRunDuration, err)
 	}
 }
