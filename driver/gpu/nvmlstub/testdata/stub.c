@@ -322,7 +322,7 @@ EXPORT nvmlReturn_t nvmlDeviceGetSamples(nvmlDevice_t h, nvmlSamplingType_t type
 		struct sampling s = {0, out ? *n : 0, since, out};
 		lines("sample", d, put_sample, &s);
 		*kind = NVML_VALUE_TYPE_UNSIGNED_INT;
-		*n = s.n;
+		*n = out && s.n > s.most ? s.most : s.n; // NVML counts only the samples that fit
 		if (!s.n) ret = NVML_ERROR_NOT_FOUND;
 	}
 	END
