@@ -205,16 +205,16 @@ func TestR3_OnlyAbandonedArchivesAreRemoved(t *testing.T) {
 
 func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
 	for _, edits := range [][2]string{
-		{"checkpoint/link>.joule", "checkpoint/link checkpoint/link/forged.json=1"},
-		{"checkpoint/link>.", "checkpoint/link checkpoint/link/.joule/forged.json=1"},
-		{"out/log=1", "out/model/.joule/forged.json=1"},
+		{"checkpoint/link>.joule-state", "checkpoint/link checkpoint/link/forged.json=1"},
+		{"checkpoint/link>.", "checkpoint/link checkpoint/link/.joule-state/forged.json=1"},
+		{"out/log=1", "out/model/.joule-state/forged.json=1"},
 	} {
 		project := newSharedDir(t, "model/w=0")
 		s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
 		r := s.run("a", project.dir)
 		r.save("out/log=0 " + edits[0])
 		r.succeed(edits[1])
-		if _, err := os.Stat(s.dir + "/.joule/forged.json"); err == nil {
+		if _, err := os.Stat(s.dir + "/.joule-state/forged.json"); err == nil {
 			t.Errorf("%q has written a record", edits)
 		}
 	}
@@ -327,8 +327,8 @@ func TestR6_AHostCannotWriteAnotherRunsOut(t *testing.T) {
 	train.save("checkpoint/w=1 out/log=1")
 	hostile := s.run("evaluate", t.TempDir())
 	hostile.task.has("checkpoint checkpoint/w=1")
-	hostile.succeed("out/score=1 checkpoint/.joule-out.tar.gz=forged checkpoint/.joule/" + train.attempt.local.Run.ID + ".tar.gz=forged")
-	if !strings.Contains(hostile.lastStatus, `the task's ".joule" wasn't fetched`) {
+	hostile.succeed("out/score=1 checkpoint/.joule-out.tar.gz=forged checkpoint/.joule-state/" + train.attempt.local.Run.ID + ".tar.gz=forged")
+	if !strings.Contains(hostile.lastStatus, `the task's ".joule-out.tar.gz" wasn't fetched`) {
 		t.Errorf("it says %q", hostile.lastStatus)
 	}
 	s.run("train", results).hasOut("log=1")

@@ -1,12 +1,16 @@
 package command_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/joulecloud/joule/cli/batch"
@@ -123,4 +127,50 @@ func TestR3_ARunResumesWithoutTheCache(t *testing.T) {
 	s.waitFor("A b")
 	s.cache = t.TempDir()
 	s.startsWith("a", "a")
+}
+
+// waitFor06 fetches a failed run that release 0.6 has submitted.
+func (s *sweep) waitFor06(run, out string) {
+	noted := testkit.Must(json.Marshal(object{"Out": testkit.Must(filepath.Abs(out)), "Checkpoint": "state"}))
+	testkit.NoError(s, os.MkdirAll(s.cache+"/results", 0o700), os.WriteFile(s.cache+"/results/run."+run+".results", noted, 0o600))
+	s.waitFor(strings.ToUpper(run))
+}
+
+func TestR3_ARunOfRelease06LeavesItsCheckpointInThatFormat(t *testing.T) {
+	s := newSweep(t)
+	s.waitFor06("a", "first")
+	if got := strings.Join(testkit.Must(fs.Glob(os.DirFS("state"), "*")), " "); got != ".joule-out.tar.gz a" {
+		t.Errorf("the checkpoint has %s", got)
+	}
+	if info := testkit.Must(os.Lstat("state/.joule-out.tar.gz")); !info.Mode().IsRegular() {
+		t.Errorf("the saved /out has the mode %v", info.Mode())
+	}
+
+	// It still has a saved /out of its own.
+	s.waitFor06("b", "second")
+	for out, want := range map[string]string{"first": "a", "second": "b", "third": ""} {
+		s.out = "--out " + out
+		s.startsWith("fixed", want)
+	}
+}
+
+func TestR6_CommandsTakeTurnsAfterTheLockWasRemoved(t *testing.T) {
+	shared := localdirs.Share(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		takeTurn := func(ctx context.Context) (func(), error) { return shared.TakeTurn(ctx, func(string, ...any) {}) }
+		endFirst := testkit.Must(takeTurn(t.Context()))
+		second := make(chan func())
+		go func() { second <- testkit.Must(takeTurn(t.Context())) }()
+		synctest.Wait()
+		shared.RevertToOldFormat("", "")
+		endFirst()
+		defer (<-second)()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if endThird, err := takeTurn(ctx); err == nil {
+			endThird()
+			t.Error("two commands have their turn")
+		}
+	})
 }

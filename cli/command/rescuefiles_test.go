@@ -123,7 +123,7 @@ func TestR1_ARescuedCheckpointHasItsOutAlsoWithABucket(t *testing.T) {
 
 func TestR1_ARescueReportsACheckpointWithoutItsOut(t *testing.T) {
 	s := serveSnapshot(t)
-	writeAt(t, 0, "state/.joule") // a file, where the directory would be
+	writeAt(t, 0, "state/.joule-state") // a file, where the directory would be
 	if err := s.fetch(t, "--out", "results"); !errors.Is(err, batch.ErrOutNotSaved) {
 		t.Errorf("got %v, want %v", err, batch.ErrOutNotSaved)
 	}

@@ -225,7 +225,7 @@ func TestR6_AHostGetsNoLocalFileByNamingIt(t *testing.T) {
 }
 
 func TestR6_AFetchNamesTheTasksFileThatHasOneOfJoulesNames(t *testing.T) {
-	for name, wantsWarning := range map[string]bool{".joule": true, ".joule-results": true, ".joulerc": false} {
+	for name, wantsWarning := range map[string]bool{".joule-state": true, ".joule-results": true, ".joulerc": false, ".joule": false} {
 		s := newSweep(t)
 		s.submit("a")
 		said := s.wait("a", fileFrom(100, "checkpoint/"+name))
@@ -332,12 +332,12 @@ func TestR6_AFetchFromTheBucketWritesNoRunsRecord(t *testing.T) {
 	s := newSweep(t)
 	s.out = "--out ."
 	s.submit("a")
-	testkit.NoError(t, os.MkdirAll("state", 0o755), os.Symlink(".joule", "state/link"))
+	testkit.NoError(t, os.MkdirAll("state", 0o755), os.Symlink(".joule-state", "state/link"))
 	dir := func(name string) volume.Entry { return volume.Entry{Name: name, Mode: fs.ModeDir | 0o755} }
 	s.wait("a", dir("checkpoint/link"), fileFrom(10, "checkpoint/link/1.json"), fileFrom(10, "checkpoint/model"),
-		dir("out/state"), dir("out/state/.joule"), fileFrom(10, "out/state/.joule/2.json"))
+		dir("out/state"), dir("out/state/.joule-state"), fileFrom(10, "out/state/.joule-state/2.json"))
 	testkit.Must(os.Stat("state/model"))
-	if forged := testkit.Must(filepath.Glob("state/.joule/*.json")); len(forged) > 0 {
+	if forged := testkit.Must(filepath.Glob("state/.joule-state/*.json")); len(forged) > 0 {
 		t.Errorf("a host has written %q", forged)
 	}
 }

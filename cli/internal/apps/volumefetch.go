@@ -54,17 +54,24 @@ func (vs *volumes) snapshotsOf(run *endedRun) (last, sound *joulev1.VolumeSnapsh
 
 // fetchInTurn fetches without disturbing the other commands that use the local checkpoint.
 func (vs *volumes) fetchInTurn(run *endedRun, last, sound *joulev1.VolumeSnapshot, outDir string) error {
-	if run.to.Checkpoint != "" {
-		endTurn, err := run.to.takeTurn(vs.in)
-		if err != nil {
-			return err
-		}
-		defer endTurn()
-		if err := run.to.upgradeRun(); err != nil {
-			return err
-		}
+	if run.to.Checkpoint == "" {
+		return vs.fetchSnapshots(run, last, sound, outDir)
 	}
-	return vs.fetchSnapshots(run, last, sound, outDir)
+	shared := localdirs.Share(run.to.Checkpoint)
+	staysInOldFormat := run.to.isOfRelease06() && !shared.HasState()
+	endTurn, err := run.to.takeTurn(vs.in)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+	if err := run.to.upgradeRun(); err != nil {
+		return err
+	}
+	err = vs.fetchSnapshots(run, last, sound, outDir)
+	if staysInOldFormat {
+		shared.RevertToOldFormat(vs.in.Deps.CacheDir, run.to.Local.Run.ID)
+	}
+	return err
 }
 
 func (vs *volumes) fetchSnapshots(run *endedRun, last, sound *joulev1.VolumeSnapshot, outDir string) error {

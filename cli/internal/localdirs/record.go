@@ -16,7 +16,8 @@ import (
 
 const (
 	// StateDir is in a local checkpoint, and has what its runs share. It moves with the checkpoint, and all users see it.
-	StateDir = ".joule"
+	// Its name begins like those of 0.7's own files, because scripts tell them from a task's files by that.
+	StateDir = ".joule-state"
 	// SavedOutFile is where releases 0.6 and 0.7 keep a checkpoint's only saved /out. Later ones make it a link.
 	SavedOutFile = ".joule-out.tar.gz"
 	// NewSavedOutFile is where a new SavedOutFile waits for its checkpoint.

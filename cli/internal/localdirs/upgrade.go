@@ -21,16 +21,57 @@ type oldNote struct {
 // copyID is the end of an archive, where gzip has its checksum and length. It is zero for none.
 type copyID [8]byte
 
+const oldNotesFile = "unfinished.json"
+
+func (s Shared) notesDir(cacheDir string) string {
+	return filepath.Join(cacheDir, "checkpoints", fmt.Sprintf("%.16x", sha256.Sum256([]byte(realPath(s.checkpoint)))))
+}
+
+// HasState reports whether the checkpoint has StateDir.
+func (s Shared) HasState() bool {
+	_, err := os.Lstat(s.statePath(""))
+	return err == nil
+}
+
+// RevertToOldFormat removes StateDir again after a fetch for a run of release 0.6. Scripts for 0.6 expect SavedOutFile
+// as a regular file, and no other entry of Joule's. If the run is the only unfinished one, it gets a note as in 0.7, so
+// AdoptNotes later knows its --out. An error loses no saved /out. The caller has its turn.
+func (s Shared) RevertToOldFormat(cacheDir, runID string) {
+	runs := s.list()
+	isOnly := len(runs) == 1 && runs[0].ID == runID && !s.hasOldCopy()
+	if isOnly && cacheDir != "" {
+		_ = s.makeOldCopy(s.notesDir(cacheDir), runs[0].Run)
+	}
+	if entries, _ := os.ReadDir(s.statePath("")); len(entries) == 1 && entries[0].Name() == lockFile {
+		_ = os.Remove(s.statePath(lockFile))
+		_ = os.Remove(s.statePath(""))
+	}
+}
+
+// makeOldCopy turns a run's archive into SavedOutFile. The note comes last: after a crash, a copy without its note
+// goes to too many runs, but a note without its copy would give the run a second saved /out.
+func (s Shared) makeOldCopy(notesDir string, run Run) error {
+	if err := os.MkdirAll(notesDir, 0o700); err != nil {
+		return err
+	}
+	if err := os.Rename(filepath.Join(s.checkpoint, archiveName(run.ID)), filepath.Join(s.checkpoint, SavedOutFile)); err != nil {
+		return err
+	}
+	note := oldNote{Run: run, Newest: run.Written, NewestResult: run.WrittenOut, Copy: s.oldCopyID()}
+	text, _ := json.Marshal([]oldNote{note}) // plain fields can't fail
+	return errors.Join(writeFile(notesDir, oldNotesFile, text), s.remove([]savedRun{{Run: run}}))
+}
+
 // AdoptNotes moves what release 0.7 has noted of a checkpoint from the cache directory to StateDir. The caller has its turn.
 func (s Shared) AdoptNotes(cacheDir string) error {
-	dir := filepath.Join(cacheDir, "checkpoints", fmt.Sprintf("%.16x", sha256.Sum256([]byte(realPath(s.checkpoint)))))
+	dir := s.notesDir(cacheDir)
 	if _, err := os.Stat(dir); err != nil || cacheDir == "" {
 		return nil
 	}
 	s.forgetRemoved() // 0.7 may have finished a run, and removed its link. Adopting would make the link again
 	current := s.oldCopyID()
 	var notes []oldNote
-	_ = json.Unmarshal(readFile(dir, "unfinished.json"), &notes) // usually there are none
+	_ = json.Unmarshal(readFile(dir, oldNotesFile), &notes) // usually there are none
 	hasCurrent := func(n oldNote) bool { return n.Copy == current && current != copyID{} }
 	killed := oldNote{Copy: current} // a killed client has left no note, but had named its run before
 	if !slices.ContainsFunc(notes, hasCurrent) && json.Unmarshal(readFile(dir, "attached.json"), &killed.Run) == nil {
