@@ -52,7 +52,10 @@ func (d *Scenario) failover(ctx context.Context) (*Failover, error) {
 	p := probe(ctx, addrs)
 	defer p.Stop()
 	Sleep(ctx, max(time.Until(d.ServersStarted.Add(ServerWarmUp)), 500*time.Millisecond))
-	serving := p.last()
+	serving, err := p.awaitAnswer(ctx)
+	if err != nil {
+		return nil, err
+	}
 	host, err := d.HostOf(ctx, serving.AllocID)
 	if err != nil {
 		return nil, err

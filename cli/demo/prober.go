@@ -89,6 +89,17 @@ func (p *Prober) last() timedAnswer {
 	return p.answers[len(p.answers)-1]
 }
 
+// awaitAnswer returns the newest answer, and waits if there is none yet. On a busy machine, a task may not have begun to listen.
+func (p *Prober) awaitAnswer(ctx context.Context) (timedAnswer, error) {
+	for ctx.Err() == nil {
+		if a := p.last(); !a.at.IsZero() {
+			return a, nil
+		}
+		Sleep(ctx, 5*time.Millisecond)
+	}
+	return timedAnswer{}, fmt.Errorf("the service doesn't answer: %w", ctx.Err())
+}
+
 // Serving returns the allocations that have answered within the last moment.
 func (p *Prober) Serving() (allocs []string) {
 	p.mu.Lock()
