@@ -72,6 +72,9 @@ func (s *Spec) prepareDirs() error {
 			}
 		}
 	}
+	if isLocal(s.Checkpoint) {
+		localdirs.Share(s.Checkpoint).MakeStateDir() // a fetch for a run of 0.6 then keeps its /out apart from this run's
+	}
 	return nil
 }
 

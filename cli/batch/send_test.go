@@ -253,3 +253,12 @@ func TestR6_ParallelFetchesListAllTheirResults(t *testing.T) {
 		}
 	})
 }
+
+// Otherwise a fetch for a run of 0.6 could leave an old copy of /out there, which this run would take for its own.
+func TestR3_AnAttachedRunsNewCheckpointHasTheNewFormat(t *testing.T) {
+	spec := Spec{Checkpoint: t.TempDir() + "/new"}
+	testkit.NoError(t, spec.prepareDirs())
+	if !localdirs.Share(spec.Checkpoint).HasState() {
+		t.Error("the checkpoint has no state")
+	}
+}

@@ -174,3 +174,18 @@ func TestR6_CommandsTakeTurnsAfterTheLockWasRemoved(t *testing.T) {
 		}
 	})
 }
+
+func TestR3_ASavedOutStaysInTheNewFormatIfItsNoteCannotBeWritten(t *testing.T) {
+	s := newSweep(t)
+	s.submit("a")
+	s.waitFor("A")
+	id := strings.TrimSuffix(testkit.Must(os.Readlink("state/.joule-state/newest")), ".tar.gz")
+	s.writeOldCache("other", nil)
+	notes := testkit.Must(filepath.Glob(s.cache + "/checkpoints/*"))[0]
+	testkit.NoError(t, os.Mkdir(notes+"/unfinished.json", 0o700)) // a directory, where the note would be
+	localdirs.Share("state").RevertToOldFormat(s.cache, id)
+	for out, want := range map[string]string{"results": "a", "other": ""} {
+		s.out = "--out " + out
+		s.startsWith("fixed", want)
+	}
+}

@@ -38,7 +38,7 @@ func (d *destination) takeTurn(in *frame.Invocation) (endTurn func(), _ error) {
 	return endTurn, nil
 }
 
-// isOfRelease06 reports whether release 0.6 has submitted the run, until upgradeRun is called.
+// isOfRelease06 reports whether release 0.6 has submitted the run. Call it before upgradeRun.
 func (d *destination) isOfRelease06() bool { return d.Local.Run.ID == "" && d.Run.Command == "" }
 
 // upgradeRun completes the record of a run that release 0.6 or 0.7 has submitted. The caller has its turn.

@@ -19,9 +19,9 @@ func Share(checkpoint string) Shared { return Shared{checkpoint} }
 
 func (s Shared) statePath(name string) string { return filepath.Join(s.checkpoint, StateDir, name) }
 
-// makeStateDir gives StateDir the checkpoint's mode, so that every user who may write the checkpoint can save there.
+// MakeStateDir gives StateDir the checkpoint's mode, so that every user who may write the checkpoint can save there.
 // If it fails, so does the next write.
-func (s Shared) makeStateDir() {
+func (s Shared) MakeStateDir() {
 	_ = os.MkdirAll(s.checkpoint, 0o777)
 	info, err := os.Stat(s.checkpoint)
 	if err == nil && os.Mkdir(s.statePath(""), 0o700) == nil {
@@ -32,7 +32,7 @@ func (s Shared) makeStateDir() {
 // TakeTurn waits until no other command fetches into the directory, or starts a run from it.
 func (s Shared) TakeTurn(ctx context.Context, hint func(format string, args ...any)) (end func(), _ error) {
 	lock, err := s.waitForLock(ctx, hint)
-	if lock != nil && s.isRemoved(lock) { // RevertToOldFormat has done that, and the next command would lock a new file
+	for lock != nil && s.isRemoved(lock) { // RevertToOldFormat has done that, and the next command would lock a new file
 		_ = lock.Close()
 		lock, err = s.waitForLock(ctx, hint)
 	}
@@ -87,7 +87,7 @@ func (s Shared) TakeTurnSoon() (end func()) {
 
 // openLock falls back to reading, which suffices for another user's lock everywhere but on NFS.
 func (s Shared) openLock() (*os.File, error) {
-	s.makeStateDir()
+	s.MakeStateDir()
 	lock, err := os.OpenFile(s.statePath(lockFile), os.O_RDWR|os.O_CREATE, 0o666)
 	if err != nil {
 		return os.Open(s.statePath(lockFile))

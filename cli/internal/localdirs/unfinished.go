@@ -83,7 +83,7 @@ func (r *Record) HasSavedOut(checkpoint string) bool {
 // ArrivingOut returns the path at which a new archive of the run's /out waits for its checkpoint.
 func (r *Record) ArrivingOut(checkpoint string) string {
 	shared := Share(checkpoint)
-	shared.makeStateDir()
+	shared.MakeStateDir()
 	return shared.arrivingPath(r.Run.ID)
 }
 

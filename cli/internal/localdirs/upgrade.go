@@ -48,18 +48,22 @@ func (s Shared) RevertToOldFormat(cacheDir, runID string) {
 	}
 }
 
-// makeOldCopy turns a run's archive into SavedOutFile. The note comes last: after a crash, a copy without its note
-// goes to too many runs, but a note without its copy would give the run a second saved /out.
+// makeOldCopy turns a run's archive into SavedOutFile. The note comes first, because a copy without its note would go
+// to runs with any --out. A note without its copy is ignored.
 func (s Shared) makeOldCopy(notesDir string, run Run) error {
+	archive := archiveName(run.ID)
+	note := oldNote{Run: run, Newest: run.Written, NewestResult: run.WrittenOut, Copy: s.idOfArchive(archive)}
+	text, _ := json.Marshal([]oldNote{note}) // plain fields can't fail
 	if err := os.MkdirAll(notesDir, 0o700); err != nil {
 		return err
 	}
-	if err := os.Rename(filepath.Join(s.checkpoint, archiveName(run.ID)), filepath.Join(s.checkpoint, SavedOutFile)); err != nil {
+	if err := writeFile(notesDir, oldNotesFile, text); err != nil {
 		return err
 	}
-	note := oldNote{Run: run, Newest: run.Written, NewestResult: run.WrittenOut, Copy: s.oldCopyID()}
-	text, _ := json.Marshal([]oldNote{note}) // plain fields can't fail
-	return errors.Join(writeFile(notesDir, oldNotesFile, text), s.remove([]savedRun{{Run: run}}))
+	if err := os.Rename(filepath.Join(s.checkpoint, archive), filepath.Join(s.checkpoint, SavedOutFile)); err != nil {
+		return err
+	}
+	return s.remove([]savedRun{{Run: run}})
 }
 
 // AdoptNotes moves what release 0.7 has noted of a checkpoint from the cache directory to StateDir. The caller has its turn.
@@ -128,15 +132,20 @@ func (s Shared) copyOldCopy(to string) error {
 	return errors.Join(WriteArchive(to, f), f.Close())
 }
 
-func (s Shared) oldCopyID() (id copyID) {
-	f, err := os.OpenInRoot(s.checkpoint, SavedOutFile)
+func (s Shared) oldCopyID() copyID {
+	if !s.hasOldCopy() {
+		return copyID{}
+	}
+	return s.idOfArchive(SavedOutFile)
+}
+
+func (s Shared) idOfArchive(name string) (id copyID) {
+	f, err := os.OpenInRoot(s.checkpoint, name)
 	if err != nil {
 		return id
 	}
 	defer func() { _ = f.Close() }()
-	if s.hasOldCopy() {
-		_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
-		_, _ = f.Read(id[:])
-	}
+	_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
+	_, _ = f.Read(id[:])
 	return id
 }
