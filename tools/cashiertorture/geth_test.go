@@ -45,7 +45,8 @@ type rpcRequest struct {
 func newChain(w *world, bytecode, settings string) *chain {
 	c := &chain{w: w, addr: must(loopback.Reserve())}
 	host, port, _ := net.SplitHostPort(c.addr)
-	w.start(w.tool("geth"), "--dev", "--http", "--http.addr", host, "--http.port", port, "--http.api", "eth,dev,debug,miner,txpool",
+	const blockGas = "60000000" // the default is too little for a token's code, at 1,530 gas for each byte
+	w.start(w.tool("geth"), "--dev", "--dev.gaslimit", blockGas, "--http", "--http.addr", host, "--http.port", port, "--http.api", "eth,dev,debug,miner,txpool",
 		"--ipcdisable", "--nat", "none", "--pcscdpath", "", "--txpool.nolocals", "--cache", "64", "--verbosity", "2")
 	w.awaitListener(c.addr)
 	c.holder = c.call("eth_accounts").([]any)[0].(string)

@@ -1,4 +1,5 @@
 // Builds stripe-mock, which the tests of the cashier run.
+// Its release must have the version of Stripe's API that the cashier asks for.
 module github.com/joulecloud/joule/tools/stripemock
 
 go 1.27.0
@@ -15,6 +16,6 @@ require (
 	github.com/lestrrat-go/structinfo v0.0.0-20190212233437-acd51874663b // indirect
 	github.com/pkg/errors v0.8.1-0.20170505043639-c605e284fe17 // indirect
 	github.com/stretchr/testify v1.3.0 // indirect
-	github.com/stripe/stripe-mock v0.208.0 // indirect
+	github.com/stripe/stripe-mock v0.203.0 // indirect
 	github.com/xeipuuv/gojsonschema v1.2.0 // indirect
 )
