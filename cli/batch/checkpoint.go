@@ -149,8 +149,8 @@ func (a *attempt) storeCheckpoint(archive io.Reader, hasNewOut bool) (refused []
 	got, err := dirstream.UnpackFromTask(archive, dir, a.spec.checkpointDir().name, func(stage string, names []string) ([]string, error) {
 		endTurn = localdirs.Share(dir).TakeTurnSoon()
 		kept = a.local.Contested(dir).UnchangedIn(localdirs.TakeInventory(stage, names))
-		leadsToState := localdirs.LeadsToState(dir, dir)
-		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !localdirs.IsOwn(name) && !leadsToState(name) })
+		leadsToOwn := localdirs.LeadsToOwn(dir, dir)
+		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !leadsToOwn(name) })
 		if len(own) > 0 {
 			a.printStatus("%s: %s", a.name, localdirs.OwnNameWarning(own[0]))
 		}

@@ -160,8 +160,8 @@ func (a *attempt) withProgress(what string, r io.Reader) io.Reader {
 func (a *attempt) unpackOut(archive io.Reader) (got dirstream.Unpacked, kept []string, err error) {
 	keepNewer := func(stage string, names []string) ([]string, error) {
 		kept = a.local.NewerResults(stage)
-		leadsToState := localdirs.LeadsToState(a.spec.Checkpoint, a.spec.Out)
-		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !leadsToState(name) })
+		leadsToOwn := localdirs.LeadsToOwn(a.spec.Checkpoint, a.spec.Out)
+		own := slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !leadsToOwn(name) })
 		return slices.Concat(kept, own), nil
 	}
 	got, err = dirstream.UnpackFromTask(a.withProgress("fetching --out", archive), a.spec.Out, bucket.Out, keepNewer)

@@ -204,19 +204,28 @@ func TestR3_OnlyAbandonedArchivesAreRemoved(t *testing.T) {
 }
 
 func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
-	for _, edits := range [][2]string{
-		{"checkpoint/link>.joule-state", "checkpoint/link checkpoint/link/forged.json=1"},
-		{"checkpoint/link>.", "checkpoint/link checkpoint/link/.joule-state/forged.json=1"},
-		{"out/log=1", "out/model/.joule-state/forged.json=1"},
+	const record, oldCopy = localdirs.StateDir + "/forged.json", localdirs.SavedOutFile
+	for name, c := range map[string]struct{ first, second, forged string }{
+		"a link to the records":       {"checkpoint/link>.joule-state", "checkpoint/link checkpoint/link/forged.json=forged", record},
+		"a link to the checkpoint":    {"checkpoint/link>.", "checkpoint/link checkpoint/link/.joule-state/forged.json=forged", record},
+		"a link that becomes whole":   {"checkpoint/m>a", "checkpoint/m checkpoint/a>.joule-state checkpoint/m/forged.json=forged", record},
+		"a link whose target changes": {"checkpoint/d/x=1 checkpoint/a>d checkpoint/m>a", "checkpoint/m checkpoint/a>.joule-state checkpoint/m/forged.json=forged", record},
+		"a record in /out":            {"", "out/model/.joule-state/forged.json=forged", record},
+		"an old copy through a link":  {"checkpoint/link>.", "checkpoint/link checkpoint/link/" + oldCopy + "=forged", oldCopy},
+		"an old copy in /out":         {"", "out/model/" + oldCopy + "=forged", oldCopy},
+		"the results' list in /out":   {"", "out/model/.joule-results=forged", localdirs.ResultsFile},
+		"the marker in /out":          {"", "out/model/.joule-incomplete=forged", localdirs.IncompleteFile},
 	} {
-		project := newSharedDir(t, "model/w=0")
-		s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
-		r := s.run("a", project.dir)
-		r.save("out/log=0 " + edits[0])
-		r.succeed(edits[1])
-		if _, err := os.Stat(s.dir + "/.joule-state/forged.json"); err == nil {
-			t.Errorf("%q has written a record", edits)
-		}
+		t.Run(name, func(t *testing.T) {
+			project := newSharedDir(t, "model/forged=0") // a list of results keeps only names that exist
+			s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
+			r := s.run("a", project.dir)
+			r.save("out/log=0 " + c.first)
+			r.fail(c.second)
+			if text, _ := os.ReadFile(s.dir + "/" + c.forged); strings.Contains(string(text), "forged") {
+				t.Errorf("a host has written %s", c.forged)
+			}
+		})
 	}
 }
 

@@ -335,8 +335,9 @@ func TestR6_AFetchFromTheBucketWritesNoRunsRecord(t *testing.T) {
 	testkit.NoError(t, os.MkdirAll("state", 0o755), os.Symlink(".joule-state", "state/link"))
 	dir := func(name string) volume.Entry { return volume.Entry{Name: name, Mode: fs.ModeDir | 0o755} }
 	s.wait("a", dir("checkpoint/link"), fileFrom(10, "checkpoint/link/1.json"), fileFrom(10, "checkpoint/model"),
-		dir("out/state"), dir("out/state/.joule-state"), fileFrom(10, "out/state/.joule-state/2.json"))
+		dir("out/state"), fileFrom(10, "out/state/.joule-incomplete"), dir("out/state/.joule-state"), fileFrom(10, "out/state/.joule-state/2.json"))
 	testkit.Must(os.Stat("state/model"))
+	testkit.NoError(t, localdirs.CheckComplete("state"))
 	if forged := testkit.Must(filepath.Glob("state/.joule-state/*.json")); len(forged) > 0 {
 		t.Errorf("a host has written %q", forged)
 	}

@@ -31,6 +31,9 @@ type installation struct {
 
 // Install moves items to their names, each directory before its content. If it fails, the root has its earlier files
 // again. It returns the links that it has refused to make.
+//
+// No item is written through an untrusted link that has arrived with it. Callers look at the root beforehand to protect
+// some of its entries, and such a link would let the sender reach those under another name.
 func Install(root *os.Root, items []Item) (refused []string, _ error) {
 	in := &installation{root: root, parents: Parents{Root: root}, aside: StagePrefix + rand.Text(), dirs: map[string]bool{}}
 	defer in.parents.Close()
@@ -42,21 +45,58 @@ func Install(root *os.Root, items []Item) (refused []string, _ error) {
 			in.dirs[item.Name] = true
 		}
 	}
+	var links []Item
 	for _, item := range items {
 		var err error
 		switch {
 		case item.Staged == "":
 			err = in.makeDir(item)
-		case item.Link != "" && !in.isSafe(item):
-			refused = append(refused, item.Name)
-		default:
+		case item.Link == "":
 			err = in.replace(item)
+		case in.isSafe(item):
+			links = append(links, item)
+		default:
+			refused = append(refused, item.Name)
 		}
 		if err != nil {
 			return nil, errors.Join(err, in.rollBack())
 		}
 	}
+	if err := in.installLinks(links); err != nil {
+		return nil, errors.Join(err, in.rollBack())
+	}
 	return refused, root.RemoveAll(in.aside)
+}
+
+// installLinks finds the place of every link before it makes one, because a new link can change where a name leads.
+func (in *installation) installLinks(links []Item) error {
+	for i, link := range links {
+		dir, err := in.resolve(path.Dir(link.Name))
+		if err != nil {
+			return err
+		}
+		links[i].Name = path.Join(dir, path.Base(link.Name))
+	}
+	for _, link := range links {
+		if err := in.replace(link); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// resolve returns the name of a directory that has no links in it.
+func (in *installation) resolve(dir string) (string, error) {
+	top, err := filepath.EvalSymlinks(in.root.Name())
+	if err != nil {
+		return "", err
+	}
+	resolved, err := filepath.EvalSymlinks(filepath.Join(top, dir))
+	if err != nil {
+		return "", err
+	}
+	name, err := filepath.Rel(top, resolved)
+	return filepath.ToSlash(name), err
 }
 
 func (in *installation) rollBack() error {

@@ -136,7 +136,7 @@ func (run *endedRun) needsSavedOut(outDir string) bool {
 
 // getOut fetches /out. If no other run or attempt has come after it, it removes the files of an attached run's earlier attempt.
 func (vs *volumes) getOut(run *endedRun, last *joulev1.VolumeSnapshot, dir string, isLatest bool) (*volume.Copy, error) {
-	local, results := &run.to.Local, &volume.Copy{Dir: dir, Under: bucket.Out, Skip: localdirs.LeadsToState(run.to.Checkpoint, dir)}
+	local, results := &run.to.Local, &volume.Copy{Dir: dir, Under: bucket.Out, Skip: localdirs.LeadsToOwn(run.to.Checkpoint, dir)}
 	if run.keepsNewer {
 		results.KeepAfter = time.UnixMilli(cmp.Or(run.endedUnixMs, last.CreatedUnixMs))
 	}
@@ -178,12 +178,12 @@ func (vs *volumes) getCheckpoint(run *endedRun, sound, last *joulev1.VolumeSnaps
 	local.Checkpoint.Forget(innerResults)
 	isResult, isKept := filetree.OneOf(innerResults), filetree.OneOf(kept)
 	replaced := 0 // counts the checkpoint's files that results have replaced
-	ownName, leadsToState := "", localdirs.LeadsToState(dir, dir)
+	ownName, leadsToOwn := "", localdirs.LeadsToOwn(dir, dir)
 	checkpoint := &volume.Copy{Dir: dir, Under: bucket.Checkpoint, Skip: func(name string) bool {
 		if isResult(name) {
 			replaced++
 		}
-		isOwn := localdirs.IsOwn(name) || leadsToState(name)
+		isOwn := leadsToOwn(name)
 		if isOwn {
 			ownName = name
 		}

@@ -4,6 +4,7 @@ package localdirs
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -24,28 +25,38 @@ const (
 	NewSavedOutFile = SavedOutFile + ".new"
 )
 
+// ownNames are Joule's entries in a local checkpoint.
+var ownNames = []string{StateDir, SavedOutFile, NewSavedOutFile, IncompleteFile, ResultsFile}
+
 // IsOwn reports whether an entry of a local checkpoint is Joule's, and so isn't part of /checkpoint.
 func IsOwn(name string) bool {
 	top, _, _ := strings.Cut(name, "/")
-	return top == StateDir || name == SavedOutFile || name == NewSavedOutFile || name == IncompleteFile || name == ResultsFile
+	return slices.Contains(ownNames, top)
 }
 
-// LeadsToState returns a function that reports whether a name in dir is or lies in a checkpoint's StateDir, also through a link
-// or in other letter case. A host that could write a run's record there could make later runs send it files of --out.
-func LeadsToState(checkpoint, dir string) func(name string) bool {
-	state, err := os.Stat(filepath.Join(checkpoint, StateDir))
-	if checkpoint == "" || err != nil {
+// LeadsToOwn returns a function that reports whether a name in dir is or lies in one of Joule's entries in a checkpoint, also
+// through a link or in other letter case. No fetch writes such a name. A host that could write a run's record or a saved /out
+// could plant files in other runs, and make later runs send it files of --out.
+func LeadsToOwn(checkpoint, dir string) func(name string) bool {
+	if checkpoint == "" {
 		return func(string) bool { return false }
+	}
+	home, _ := os.Stat(checkpoint) // without it, no file is the same
+	state, _ := os.Stat(filepath.Join(checkpoint, StateDir))
+	leadsTo := func(name string, target fs.FileInfo) bool {
+		info, err := os.Stat(filepath.Join(dir, name))
+		return err == nil && os.SameFile(info, target)
 	}
 	known := map[string]bool{}
 	var leads func(name string) bool
 	leads = func(name string) bool {
-		if name == path.Dir(name) {
+		parent := path.Dir(name)
+		if name == parent {
 			return false
 		}
 		if _, isKnown := known[name]; !isKnown {
-			info, err := os.Stat(filepath.Join(dir, name))
-			known[name] = leads(path.Dir(name)) || err == nil && os.SameFile(info, state)
+			hasOwnName := slices.ContainsFunc(ownNames, func(own string) bool { return strings.EqualFold(own, path.Base(name)) })
+			known[name] = leads(parent) || leadsTo(name, state) || hasOwnName && leadsTo(parent, home)
 		}
 		return known[name]
 	}
