@@ -20,7 +20,7 @@ type attachedRun struct {
 
 func (s *sharedDir) run(command, out string) attachedRun {
 	a, task := s.attach(out, func() {})
-	a.local.Run.Command = command
+	a.local.Run.Command, a.alloc = command, a.local.Run.ID
 	testkit.NoError(s, a.spec.prepareDirs(), a.start(s.Context()))
 	return attachedRun{a, task, s}
 }
@@ -227,6 +227,21 @@ func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestR1_OnlyItsOwnFetchCompletesACheckpoint(t *testing.T) {
+	s := newSharedDir(t, "a=0 b=0")
+	first, second, evaluation := s.run("first", t.TempDir()), s.run("second", t.TempDir()), s.run("evaluate", t.TempDir())
+	for _, killed := range []attachedRun{first, second} {
+		testkit.NoError(t, killed.attempt.local.Marker(s.dir).Set())
+	}
+	for i, r := range []attachedRun{evaluation, first, second} {
+		if localdirs.CheckComplete(s.dir) == nil {
+			t.Errorf("the checkpoint counts as complete after %d fetches", i)
+		}
+		r.save("out/log=1")
+	}
+	testkit.NoError(t, localdirs.CheckComplete(s.dir))
 }
 
 func TestR3_ARunThatFailsAgainKeepsTheWorkOfItsFirstTry(t *testing.T) {

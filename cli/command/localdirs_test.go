@@ -136,6 +136,9 @@ func TestR6_ADetachedRunsCheckpointReplacesNoNewerOne(t *testing.T) {
 		testkit.NoError(t, os.Mkdir(deps.CacheDir+"/results", 0o700), os.WriteFile(deps.CacheDir+"/results/run.1.results", noted, 0o600))
 		writeAt(t, -time.Hour, "c/old")
 		writeAt(t, time.Hour, newer)
+		if strings.Contains(newer, localdirs.IncompleteFile) { // a fetch for such a run has named no owner
+			testkit.NoError(t, os.Truncate("c/"+localdirs.IncompleteFile, 0))
+		}
 		s.wait(t, deps)
 		wantFiles(t, want)
 	}

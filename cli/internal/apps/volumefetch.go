@@ -67,6 +67,7 @@ func (vs *volumes) fetchInTurn(run *endedRun, last, sound *joulev1.VolumeSnapsho
 	if err := run.to.upgradeRun(); err != nil {
 		return err
 	}
+	run.to.remember(vs.in, run.mount.Name) // with its new ID, or the next fetch would take this one's marker for another run's
 	err = vs.fetchSnapshots(run, last, sound, outDir)
 	if staysInOldFormat {
 		shared.RevertToOldFormat(vs.in.Deps.CacheDir, run.to.Local.Run.ID)
