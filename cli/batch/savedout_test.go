@@ -161,7 +161,7 @@ func TestR3_ACopyWithNewTimesMakesNoOldResultNewer(t *testing.T) {
 			results.edit(results.dir, c.editOfCopy)
 			model.now = results.now
 			resumed := model.run("a", results.dir)
-			resumed.hasOut(c.want)
+			resumed.hasOut("best=new d d/log=12")
 			resumed.succeed("checkpoint/a=3")
 			results.has(c.want)
 		})
@@ -229,6 +229,32 @@ func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
 	}
 }
 
+func TestR3_ARunDropsNoSaveThatCameAfterItsStart(t *testing.T) {
+	for name, c := range map[string]struct{ command, edits string }{
+		"the same command":        {"train", "checkpoint/b=1 out/b=1"},
+		"it overwrites the model": {"other", "checkpoint/w=9 out/b=1"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, results := newSharedDir(t, "w=0"), t.TempDir()
+			killed := s.run("train", results)
+			killed.save("checkpoint/w=1 out/1=a")
+			other := s.run(c.command, results)
+			killed.save("checkpoint/w=2 out/2=b")
+			other.succeed(c.edits)
+			s.run("train", results).hasOut("1=a 2=b")
+		})
+	}
+}
+
+func TestR3_ARunDropsNoOldCopyThatCameAfterItsStart(t *testing.T) {
+	s, out := newSharedDir(t, "w=0"), newSharedDir(t, "1=a 2=b")
+	testkit.NoError(t, SaveOut(s.dir, out.dir, []string{"1"}))
+	other := s.run("other", t.TempDir())
+	testkit.NoError(t, SaveOut(s.dir, out.dir, []string{"1", "2"}))
+	other.succeed("checkpoint/b=1")
+	s.run("train", t.TempDir()).hasOut("1=a 2=b")
+}
+
 func TestR1_OnlyItsOwnFetchCompletesACheckpoint(t *testing.T) {
 	s := newSharedDir(t, "a=0 b=0")
 	first, second, evaluation := s.run("first", t.TempDir()), s.run("second", t.TempDir()), s.run("evaluate", t.TempDir())
@@ -293,6 +319,26 @@ func TestR1_ALaterAttemptGetsNoNewerResultOfAnotherRun(t *testing.T) {
 	a.hasOut("a=1 summary=a")
 }
 
+func TestR1_AResultWithoutItsCheckpointIsNotResumed(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), newSharedDir(t, "")
+	s.run("train", results.dir).fail("checkpoint/w=1 out/log=1")
+	results.now = s.now
+	results.edit(results.dir, "log=12") // a later run's /out has arrived, and its checkpoint hasn't
+	s.run("train", results.dir).hasOut("log=1")
+}
+
+func TestR3_ARunSaysThatItStartsWithASavedOut(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	failed := s.run("train", results)
+	failed.fail("checkpoint/w=1 out/log=1")
+	archive := localdirs.StateDir + "/" + failed.attempt.local.Run.ID + ".tar.gz"
+	if said := s.run("other", results).lastStatus; !strings.Contains(said, "remove "+archive) {
+		t.Errorf("it says %q", said)
+	}
+	s.edit(s.dir, archive)
+	s.run("other", results).hasOut("")
+}
+
 func TestR1_ASoundResultReplacesOneThatWasTornAfterTheLastSave(t *testing.T) {
 	s, results := newSharedDir(t, "w=0"), newSharedDir(t, "")
 	killed := s.run("train", results.dir)
@@ -321,7 +367,7 @@ func TestB4_AFixedCommandFinishesTheRunThatItContinues(t *testing.T) {
 }
 
 func TestB4_AnEmptiedCheckpointHasNoOut(t *testing.T) {
-	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	s, results := newSharedDir(t, "w=0 .DS_Store=finder"), t.TempDir()
 	s.run("train", results).fail("checkpoint/w=1 out/log=1")
 	s.edit(s.dir, "w") // as `rm DIR/*` does
 	s.run("prepare", t.TempDir()).succeed("checkpoint/w=0 out/done=1")

@@ -101,7 +101,7 @@ func TestR1_AnAttachedRunStartsFromOneSave(t *testing.T) {
 	testkit.NoError(t, a.start(t.Context()))
 	task.has("checkpoint checkpoint/1 checkpoint/1/w=a checkpoint/last>1 checkpoint/step=1 out out/log=1")
 	s.wantCopies(0)
-	if a.lastStatus != "" {
+	if !strings.HasPrefix(a.lastStatus, ": /out starts with an unfinished run's files") { // a warning would follow that
 		t.Errorf("it says %q", a.lastStatus)
 	}
 	testkit.NoError(t, a.dropSavedOut(), os.Remove(s.dir+"/"+localdirs.SavedOutFile))

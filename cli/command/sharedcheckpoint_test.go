@@ -296,10 +296,11 @@ func TestR3_ADetachedRunStartsWithTheNewestVersionOfAResult(t *testing.T) {
 	s := newSweep(t)
 	s.submit("a")
 	s.wait("A", fileFrom(10, "checkpoint/a"), fileFrom(10, "out/a"), fileFrom(10, "out/summary"))
-	writeAt(t, -time.Hour, "results/summary")
+	s.submit("b")
+	s.wait("b", fileFrom(10, "checkpoint/a"), fileFrom(20, "checkpoint/b"), fileFrom(10, "out/a"), fileFrom(20, "out/summary"))
 	s.server.onWrite = func() {
 		staged := testkit.Must(filepath.Glob(os.TempDir() + "/joule-checkpoint-*/out/summary"))
-		if len(staged) != 1 || string(testkit.Must(os.ReadFile(staged[0]))) != "x" {
+		if len(staged) != 1 || testkit.Must(os.Stat(staged[0])).ModTime().Unix() != 20 {
 			t.Errorf("the newer summary isn't among %q", staged)
 		}
 		s.given = "checked"
@@ -341,6 +342,20 @@ func TestR6_AFetchFromTheBucketWritesNoRunsRecord(t *testing.T) {
 	if forged := testkit.Must(filepath.Glob("state/.joule-state/*.json")); len(forged) > 0 {
 		t.Errorf("a host has written %q", forged)
 	}
+}
+
+func TestB4_AnEmptiedCheckpointHasNoOutIfOutLiesInside(t *testing.T) {
+	s := newSweep(t)
+	s.out = "--out state/results"
+	s.submit("a")
+	s.waitFor("A")
+	testkit.NoError(t, os.Remove("state/a"), os.RemoveAll("state/results"))
+	s.joule("run --checkpoint state --out state/results alpine a", func(o command.JobOptions) {
+		testkit.NoError(t, os.Mkdir("state/results", 0o755)) // as a run does before it is paid for
+		if archives := testkit.Must(o.Local.ChooseSavedOut("state")); len(archives) > 0 {
+			t.Errorf("the run starts with %q", archives)
+		}
+	})
 }
 
 func TestR1_WaitFinishesTheFetchOfAKilledWait(t *testing.T) {

@@ -65,6 +65,10 @@ func routeResults(in *frame.Invocation, o *frame.JobOptions, serverAnswers bool)
 			return nil, err
 		}
 		defer endTurn()
+		// An --out inside the checkpoint is created next, and the checkpoint would no longer look empty.
+		if err := localdirs.Share(d.Checkpoint).ResetIfEmptied(); err != nil {
+			return nil, frame.Invalidf("", "--checkpoint %q: %v", d.Checkpoint, err)
+		}
 	}
 	run := &endedRun{name: cmp.Or(o.Name, "the run"), mount: m, to: d}
 	if m.Path == "" || !isInRegion {

@@ -13,6 +13,20 @@ import (
 	"github.com/joulecloud/joule/internal/filetree"
 )
 
+// copyID is the end of an archive, where gzip has its checksum and length. It is zero for none.
+type copyID [8]byte
+
+func (s Shared) idOfArchive(name string) (id copyID) {
+	f, err := os.OpenInRoot(s.checkpoint, name)
+	if err != nil {
+		return id
+	}
+	defer func() { _ = f.Close() }()
+	_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
+	_, _ = f.Read(id[:])
+	return id
+}
+
 // WriteArchive stores a host's archive unread. It replaces a link that a host may have put under that name.
 func WriteArchive(file string, archive io.Reader) error {
 	_ = os.Remove(file) // if it stays, the next call fails
@@ -23,6 +37,9 @@ func WriteArchive(file string, archive io.Reader) error {
 	n, err := io.Copy(f, io.LimitReader(archive, dirstream.MaxBytes+1))
 	if n > dirstream.MaxBytes {
 		err = dirstream.ErrTooLarge
+	}
+	if err == nil { // the archive replaces an earlier one, so a power cut would otherwise lose both
+		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
 }
@@ -97,11 +114,11 @@ func removeOtherTypes(dir string, earlier, later Inventory) error {
 	return errors.Join(err, root.Close())
 }
 
-// copyNewerResults replaces the files in dir that have newer versions in --out. Otherwise a run that appends to such a
-// file would undo what a later run has written there (rule R3).
+// copyNewerResults replaces the files in dir that a finished run has replaced in --out. Otherwise a run that appends to
+// such a file would undo what that run has written there (rule R3).
 func (r *Record) copyNewerResults(dir string) error {
 	// Only what a fetch has written may be sent. Otherwise a host could get any file of --out by giving an older one its name.
-	newer := r.Run.Results.Only(r.NewerResults(dir)).Names()
+	newer := r.replacedResults().Only(r.NewerResults(dir)).Names()
 	var names []string
 	for _, name := range newer {
 		for ; name != path.Dir(name); name = path.Dir(name) {

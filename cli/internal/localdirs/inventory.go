@@ -97,14 +97,18 @@ func (inv *Inventory) Replace(dir string, fetched []string) error {
 	return root.Close()
 }
 
+// fileManagersFiles appear in a directory when somebody looks at it.
+var fileManagersFiles = []string{".DS_Store", "Thumbs.db", "desktop.ini"}
+
 // changes ignores the files that file managers and killed fetches leave.
 func (inv Inventory) changes(dir string, after time.Time, skip func(name string) bool) (names []string) {
 	noted := inv.byName()
+	ignored := append([]string{IncompleteFile, NewSavedOutFile, ResultsFile}, fileManagersFiles...)
 	isSkipped := func(name string) bool { return name == StateDir || skip != nil && skip(name) }
 	_ = filetree.Walk(dir, isSkipped, func(e filetree.Entry) error { // the directory may not exist yet
 		n, isNoted := noted[e.Name]
 		isRuns := isNoted && n.matches(e.Info)
-		isIgnored := slices.Contains([]string{".DS_Store", "Thumbs.db", "desktop.ini", IncompleteFile, NewSavedOutFile, ResultsFile}, e.Info.Name()) || !e.Info.Mode().IsRegular()
+		isIgnored := slices.Contains(ignored, e.Info.Name()) || !e.Info.Mode().IsRegular()
 		if !isRuns && !isIgnored && e.Info.ModTime().After(after) {
 			names = append(names, e.Name)
 		}

@@ -23,8 +23,9 @@ const newestLink = "newest"
 // savedRun is an unfinished run of a checkpoint.
 type savedRun struct {
 	Run
-	Path    string // from the checkpoint to Out, so that a project can be moved or copied
-	savedAt time.Time
+	Path     string    // from the checkpoint to Out, so that a project can be moved or copied
+	Replaced Inventory // the entries of Out that finished runs have written since its last save
+	savedAt  time.Time
 }
 
 // oldCopy stands for a regular file named SavedOutFile, which release 0.6 or 0.7 has written for an unknown --out.
@@ -161,11 +162,15 @@ func (s Shared) hasOldCopy() bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// isEmpty reports whether the checkpoint has only Joule's own entries.
-func (s Shared) isEmpty() bool {
+// ResetIfEmptied drops every saved /out if the user has emptied the checkpoint to start anew. `rm -r DIR/*` leaves the hidden
+// files. The caller has its turn.
+func (s Shared) ResetIfEmptied() error {
 	entries, err := os.ReadDir(s.checkpoint)
 	isUsers := func(e fs.DirEntry) bool {
-		return !IsOwn(e.Name()) && !strings.HasPrefix(e.Name(), filetree.StagePrefix)
+		return !IsOwn(e.Name()) && !strings.HasPrefix(e.Name(), filetree.StagePrefix) && !slices.Contains(fileManagersFiles, e.Name())
 	}
-	return err == nil && !slices.ContainsFunc(entries, isUsers)
+	if err != nil || slices.ContainsFunc(entries, isUsers) { // sending the checkpoint reports the error
+		return nil
+	}
+	return s.remove(append(s.list(), oldCopy))
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/joulecloud/joule/internal/bucket"
 )
 
-// A checkpoint keeps a saved /out for each unfinished run. A run starts with those that were saved for its own --out, and
-// never reads or changes the others. If it started empty instead, it would overwrite its earlier results (rule R3).
+// A checkpoint keeps a saved /out for each unfinished run. A run starts with those that were saved for its own --out. If it
+// started empty instead, it would overwrite its earlier results (rule R3). It replaces a saved /out only if it has got all of it.
 
 // Run is a run with a local checkpoint. It is stored beside its saved /out.
 type Run struct {
@@ -20,7 +20,9 @@ type Run struct {
 	Command string // a hash of its image, arguments, variables and inputs' names
 	Out     string // an absolute path or a URL; "": none
 
-	Given      []string  // the IDs of the runs whose /out it has started with
+	// Given has the archives that it has started with, by their runs' IDs. Those runs may still be alive, and save more.
+	Given map[string]copyID
+
 	Results    Inventory // the files of its /out, as the last fetch has left them in Out
 	Kept       Inventory // the files of its /out that the last fetch has left alone, because Out had newer ones
 	IsFetched  bool      // without a fetch, what it has written in Out is unknown
@@ -40,37 +42,38 @@ func NewRun(command, out string) Run {
 func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) {
 	shared := Share(checkpoint)
 	shared.removeAbandonedArchives()
+	r.othersArchives = nil
+	if err := shared.ResetIfEmptied(); err != nil || r.Run.Out == "" {
+		return nil, err
+	}
 	all := shared.unfinished()
-	if shared.isEmpty() { // the user starts anew, and has overlooked the hidden files
-		return nil, shared.remove(append(all, oldCopy))
-	}
-	if r.Run.Out == "" {
-		return nil, nil
-	}
 	r.hasOwnOut = r.HasSavedOut(checkpoint)
 	if r.hasOwnOut { // a later attempt must find exactly what the earlier one has saved (rule R1)
 		r.hasStartedEmpty = false
 		return []string{archiveName(r.Run.ID)}, nil
 	}
-	r.Run.Given, r.Run.Results, r.Run.Kept, r.otherOut = nil, nil, nil, ""
+	r.Run.Given, r.Run.Results, r.Run.Kept = map[string]copyID{}, nil, nil
+	r.replaced, r.otherOut = nil, ""
+	give := func(id string) {
+		r.Run.Given[id] = shared.idOfArchive(archiveName(id))
+		archives = append(archives, archiveName(id))
+	}
 	own := shared.describe(r.Run)
 	for _, other := range all {
 		if other.hasOutOf(own) {
-			r.Run.Given = append(r.Run.Given, other.ID)
+			give(other.ID)
 			r.Run.Results = r.Run.Results.updatedBy(other.Results)
 			r.Run.Kept = r.Run.Kept.updatedBy(other.Kept)
+			r.replaced = r.replaced.updatedBy(other.Replaced)
 		} else {
 			r.otherOut = other.Out
 		}
 	}
 	r.Run.Results.acceptCopies(r.Run.Out)
 	if shared.hasOldCopy() {
-		r.Run.Given = append(r.Run.Given, oldCopy.ID)
+		give(oldCopy.ID)
 	}
-	for _, id := range r.Run.Given {
-		archives = append(archives, archiveName(id))
-	}
-	r.hasStartedEmpty = len(archives) == 0
+	r.hasStartedEmpty, r.othersArchives = len(archives) == 0, archives
 	return archives, nil
 }
 
@@ -111,9 +114,11 @@ func (r *Record) DropOut(checkpoint string) error {
 	for _, file := range r.Run.WrittenOut {
 		outdated = append(outdated, Noted{Name: file.Name})
 	}
+	links := slices.DeleteFunc(slices.Clone(r.Run.Results), func(n Noted) bool { return len(n.Link) == 0 })
 	for _, other := range shared.unfinished() {
 		if other.hasOutOf(shared.describe(r.Run)) {
 			other.Results = outdated.updatedBy(other.Results)
+			other.Replaced = other.Replaced.updatedBy(slices.Concat(outdated, links))
 			err = errors.Join(err, shared.write(other))
 		}
 	}
@@ -124,7 +129,7 @@ func (r *Record) DropOut(checkpoint string) error {
 // left of their files then counts as written by this run, which may fail again before it writes any.
 func (r *Record) takeOver(shared Shared) (runs []savedRun) {
 	for _, earlier := range shared.unfinished() {
-		if slices.Contains(r.Run.Given, earlier.ID) && r.Run.continues(earlier.Run, shared.checkpoint) {
+		if r.Run.hasAllOf(earlier, shared) && r.Run.continues(earlier.Run, shared.checkpoint) {
 			runs = append(runs, earlier)
 			earlier.Written.Forget(earlier.Written.Changed(shared.checkpoint))
 			r.Run.Written = earlier.Written.updatedBy(r.Run.Written)
@@ -132,10 +137,17 @@ func (r *Record) takeOver(shared Shared) (runs []savedRun) {
 		}
 	}
 	// The old copy's --out is unknown. It is outdated with its checkpoint, which an evaluation doesn't change.
-	if slices.Contains(r.Run.Given, oldCopy.ID) && len(r.Run.Written) > 0 {
+	if r.Run.hasAllOf(oldCopy, shared) && len(r.Run.Written) > 0 {
 		runs = append(runs, oldCopy)
 	}
 	return runs
+}
+
+// hasAllOf reports whether a run has started with another's saved /out as it is now. A later save has results that this
+// run lacks, and they would be lost with its archive if their client has been killed.
+func (run Run) hasAllOf(other savedRun, shared Shared) bool {
+	given, isGiven := run.Given[other.ID]
+	return isGiven && given == shared.idOfArchive(archiveName(other.ID))
 }
 
 // continues reports whether a run has an earlier run's command, or has replaced all that run's files in one of the two
@@ -173,7 +185,13 @@ func (r *Record) UpdateSavedRun(checkpoint string) error {
 
 // MayHaveNewerResults reports whether the run must look in --out for newer versions of the files that it starts with.
 func (r *Record) MayHaveNewerResults() bool {
-	return !r.hasOwnOut && len(r.Run.Results.Changed(r.Run.Out)) > 0
+	return !r.hasOwnOut && len(r.replacedResults().Changed(r.Run.Out)) > 0
+}
+
+// replacedResults returns the entries of the run's first /out that a finished run may have replaced. Any other newer file in
+// --out may be part of a save whose checkpoint has never arrived, and the run would repeat its work on top of it (rule R1).
+func (r *Record) replacedResults() Inventory {
+	return r.Run.Results.Only(append(r.Run.Kept.Names(), r.replaced.Names()...))
 }
 
 // ContestedResults returns the entries of the run's first /out that others may have replaced in dir, which is its --out.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,9 +16,6 @@ type oldNote struct {
 	Newest, NewestResult Inventory // the last files that it has written in the checkpoint and in Out
 	Copy                 copyID    // the last SavedOutFile that had its /out; zero once another run had removed that file
 }
-
-// copyID is the end of an archive, where gzip has its checksum and length. It is zero for none.
-type copyID [8]byte
 
 const oldNotesFile = "unfinished.json"
 
@@ -137,15 +133,4 @@ func (s Shared) oldCopyID() copyID {
 		return copyID{}
 	}
 	return s.idOfArchive(SavedOutFile)
-}
-
-func (s Shared) idOfArchive(name string) (id copyID) {
-	f, err := os.OpenInRoot(s.checkpoint, name)
-	if err != nil {
-		return id
-	}
-	defer func() { _ = f.Close() }()
-	_, _ = f.Seek(-int64(len(id)), io.SeekEnd) // a damaged one may be shorter
-	_, _ = f.Read(id[:])
-	return id
 }
