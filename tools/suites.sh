@@ -30,7 +30,7 @@ its_tests tools/sim '*'
 suite pool-simulations 220 settlement/leader/{failover,capacity,silence} settlement/witness driver/{standby,session} driver/hostd/{member,terms}.go tools/{pooltorture,wan,wandemo}
 its_stories TestTortureFailover TestDemoCapacity
 
-suite mutants 240 tools/mutants settlement/{ledger,wire,journal,node,audit,cluster,witness} raftstore driver/{meter,spool,relay}
+suite mutants 240 tools/mutants settlement/{ledger,wire,journal,node,audit,cluster,witness,server,internal/volumes} raftstore driver/{meter,spool,relay}
 
 suite guest 270 driver/{cgroup,container,doctor,join,procevent,shim} tools/{freshmachine,nfpm,vm}
 its_tests tools/freshmachine TestHostWithCgroupsV2
