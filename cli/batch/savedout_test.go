@@ -26,13 +26,16 @@ func (s *sharedDir) run(command, out string) attachedRun {
 }
 
 // save edits the task's root, and stores /checkpoint and /out as the client does with the init's answer.
-func (r attachedRun) save(edits string) {
+func (r attachedRun) save(edits string) { testkit.NoError(r.local, r.trySave(edits)) }
+
+func (r attachedRun) trySave(edits string) error {
 	r.task.now = r.local.now
 	r.task.edit(r.task.dir, edits)
 	r.local.now = r.task.now
 	arriving := r.attempt.local.ArrivingOut(r.local.dir)
 	testkit.NoError(r.local, localdirs.WriteArchive(arriving, packing(r.task.dir+"/out", nil)))
-	testkit.Must(r.storeCheckpoint(packing(r.task.dir+"/checkpoint", nil), true))
+	_, err := r.storeCheckpoint(packing(r.task.dir+"/checkpoint", nil), true)
+	return err
 }
 
 func (r attachedRun) fail(edits string) {
@@ -221,12 +224,26 @@ func TestR6_AHostCannotForgeARunsRecord(t *testing.T) {
 			s := &sharedDir{T: t, dir: project.dir + "/model", now: project.now}
 			r := s.run("a", project.dir)
 			r.save("out/log=0 " + c.first)
-			r.fail(c.second)
+			_ = r.trySave(c.second) // refusing the whole save is right too
+			testkit.Must(r.fetchOut(t.Context()))
 			if text, _ := os.ReadFile(s.dir + "/" + c.forged); strings.Contains(string(text), "forged") {
 				t.Errorf("a host has written %s", c.forged)
 			}
 		})
 	}
+}
+
+func TestR6_ALinkThatArrivesRedirectsNoFetchedName(t *testing.T) {
+	s, results := newSharedDir(t, "w=0"), t.TempDir()
+	hostile := s.run("evaluate", t.TempDir())
+	hostile.save("out/x=1 checkpoint/d/x=1 checkpoint/a>d checkpoint/m>a")
+	s.run("train", results).save("checkpoint/w=1 out/log=1")
+	err := hostile.trySave("checkpoint/m checkpoint/a>. checkpoint/m/" + localdirs.SavedOutFile + "=its-own")
+	if err == nil || !strings.Contains(err.Error(), "m: a link that has arrived changes where it leads") {
+		t.Errorf("got %v", err)
+	}
+	s.has(".joule-out.tar.gz>.joule-state/newest a>d d d/x=1 m>a w=1")
+	s.run("train", results).hasOut("log=1")
 }
 
 func TestR3_ARunDropsNoSaveThatCameAfterItsStart(t *testing.T) {

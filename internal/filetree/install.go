@@ -62,30 +62,57 @@ func Install(root *os.Root, items []Item) (refused []string, _ error) {
 			return nil, errors.Join(err, in.rollBack())
 		}
 	}
-	if err := in.installLinks(links); err != nil {
+	if err := in.installLinks(links, items); err != nil {
 		return nil, errors.Join(err, in.rollBack())
 	}
 	return refused, root.RemoveAll(in.aside)
 }
 
-// installLinks finds the place of every link before it makes one, because a new link can change where a name leads.
-func (in *installation) installLinks(links []Item) error {
-	for i, link := range links {
-		dir, err := in.resolve(path.Dir(link.Name))
-		if err != nil {
-			return err
-		}
-		links[i].Name = path.Join(dir, path.Base(link.Name))
+// installLinks fails if the links change where one of the items' directories is. Callers go on using the items' names, to
+// set times and to remove entries later, and would then reach other files.
+func (in *installation) installLinks(links, items []Item) error {
+	if len(links) == 0 {
+		return nil
+	}
+	places, err := in.locateDirs(items)
+	if err != nil {
+		return err
 	}
 	for _, link := range links {
+		link.Name = path.Join(places[path.Dir(link.Name)], path.Base(link.Name))
 		if err := in.replace(link); err != nil {
 			return err
+		}
+	}
+	for dir, place := range places {
+		if now, err := in.resolve(dir); err != nil || now != place {
+			return &fs.PathError{Op: "replace", Path: dir, Err: errors.New("a link that has arrived changes where it leads, so nothing was changed")}
 		}
 	}
 	return nil
 }
 
-// resolve returns the name of a directory that has no links in it.
+// locateDirs resolves the items that are directories, and the other items' parents.
+func (in *installation) locateDirs(items []Item) (map[string]string, error) {
+	places := map[string]string{}
+	for _, item := range items {
+		dir := item.Name
+		if item.Staged != "" {
+			dir = path.Dir(item.Name)
+		}
+		if _, isKnown := places[dir]; isKnown {
+			continue
+		}
+		place, err := in.resolve(dir)
+		if err != nil {
+			return nil, err
+		}
+		places[dir] = place
+	}
+	return places, nil
+}
+
+// resolve returns a directory's name without the links in its path.
 func (in *installation) resolve(dir string) (string, error) {
 	top, err := filepath.EvalSymlinks(in.root.Name())
 	if err != nil {
