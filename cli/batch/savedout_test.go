@@ -246,6 +246,20 @@ func TestR6_ALinkThatArrivesRedirectsNoFetchedName(t *testing.T) {
 	s.run("train", results).hasOut("log=1")
 }
 
+func TestR3_ASaveDoesNotHideAFinishedRunsResult(t *testing.T) {
+	for _, savesBefore := range []bool{false, true} {
+		s, results := newSharedDir(t, "base=0"), t.TempDir()
+		s.run("a", results).fail("checkpoint/a=1 out/a=1 out/summary=a")
+		resumed := s.run("a", results)
+		if savesBefore {
+			resumed.save("checkpoint/a=2")
+		}
+		s.run("b", results).succeed("checkpoint/b=1 out/summary=ab")
+		resumed.save("checkpoint/a=3") // its client is then killed
+		s.run("a", results).hasOut("a=1 summary=ab")
+	}
+}
+
 func TestR3_ARunDropsNoSaveThatCameAfterItsStart(t *testing.T) {
 	for name, c := range map[string]struct{ command, edits string }{
 		"the same command":        {"train", "checkpoint/b=1 out/b=1"},
@@ -346,14 +360,12 @@ func TestR1_AResultWithoutItsCheckpointIsNotResumed(t *testing.T) {
 
 func TestR3_ARunSaysThatItStartsWithASavedOut(t *testing.T) {
 	s, results := newSharedDir(t, "w=0"), t.TempDir()
-	failed := s.run("train", results)
-	failed.fail("checkpoint/w=1 out/log=1")
-	archive := localdirs.StateDir + "/" + failed.attempt.local.Run.ID + ".tar.gz"
-	if said := s.run("other", results).lastStatus; !strings.Contains(said, "remove "+archive) {
-		t.Errorf("it says %q", said)
+	s.run("train", results).fail("checkpoint/w=1 out/log=1")
+	for out, want := range map[string]bool{results: true, t.TempDir(): false} {
+		if said := s.run("other", out).lastStatus; strings.Contains(said, "starts with an unfinished run's files") != want {
+			t.Errorf("with --out %q, it says %q", out, said)
+		}
 	}
-	s.edit(s.dir, archive)
-	s.run("other", results).hasOut("")
 }
 
 func TestR1_ASoundResultReplacesOneThatWasTornAfterTheLastSave(t *testing.T) {

@@ -78,14 +78,12 @@ type Record struct {
 	HasOutInside   bool      // --out is or lies inside the checkpoint
 	EarlierResults Inventory // in the checkpoint that was sent; no fetch removes them
 
-	hasOwnOut bool      // the attempt starts with an earlier attempt's /out
-	replaced  Inventory // savedRun.Replaced, of the runs whose /out it starts with
+	hasOwnOut bool // the attempt starts with an earlier attempt's /out
 
 	// These are only for WarnOfSent.
-	isOneDir        bool     // --out is the checkpoint
-	hasStartedEmpty bool     // the attempt has got no saved /out
-	othersArchives  []string // the saved /out of other runs that it has got
-	otherOut        string   // another --out that has a saved /out
+	isOneDir        bool   // --out is the checkpoint
+	hasStartedEmpty bool   // the attempt has got no saved /out
+	otherOut        string // another --out that has a saved /out
 
 	// OnChange stores the record for `joule wait`, in case the client is killed. It may be nil.
 	OnChange func() `json:"-"`
@@ -107,8 +105,8 @@ func (r *Record) NoteSent(checkpoint, out string, names []string) {
 
 // WarnOfSent follows the sending of a checkpoint from a directory, and says how the run's start may surprise the user.
 func (r *Record) WarnOfSent(dir, out string, hint func(format string, args ...any)) {
-	if len(r.othersArchives) > 0 {
-		hint("/out starts with an unfinished run's files. To start without them, remove %.500s in the checkpoint", strings.Join(r.othersArchives, " and "))
+	if len(r.Run.Given) > 0 && !r.hasOwnOut {
+		hint("/out starts with an unfinished run's files, because it had the same --out. To start without them, choose another --out")
 	}
 	if changed := r.Sent.Changed(dir); len(changed) > 0 {
 		hint("--checkpoint changed while it was sent (%.200q), so the run may start with files of two saves", changed[0])

@@ -23,9 +23,8 @@ const newestLink = "newest"
 // savedRun is an unfinished run of a checkpoint.
 type savedRun struct {
 	Run
-	Path     string    // from the checkpoint to Out, so that a project can be moved or copied
-	Replaced Inventory // the entries of Out that finished runs have written since its last save
-	savedAt  time.Time
+	Path    string // from the checkpoint to Out, so that a project can be moved or copied
+	savedAt time.Time
 }
 
 // oldCopy stands for a regular file named SavedOutFile, which release 0.6 or 0.7 has written for an unknown --out.

@@ -25,6 +25,7 @@ type Run struct {
 
 	Results    Inventory // the files of its /out, as the last fetch has left them in Out
 	Kept       Inventory // the files of its /out that the last fetch has left alone, because Out had newer ones
+	Replaced   Inventory // the entries that finished runs have written in Out, so its /out may have outdated versions
 	IsFetched  bool      // without a fetch, what it has written in Out is unknown
 	Written    Inventory // the files that it has written in the checkpoint
 	WrittenOut Inventory // the files that it has written in Out
@@ -42,7 +43,6 @@ func NewRun(command, out string) Run {
 func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) {
 	shared := Share(checkpoint)
 	shared.removeAbandonedArchives()
-	r.othersArchives = nil
 	if err := shared.ResetIfEmptied(); err != nil || r.Run.Out == "" {
 		return nil, err
 	}
@@ -53,7 +53,7 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 		return []string{archiveName(r.Run.ID)}, nil
 	}
 	r.Run.Given, r.Run.Results, r.Run.Kept = map[string]copyID{}, nil, nil
-	r.replaced, r.otherOut = nil, ""
+	r.Run.Replaced, r.otherOut = nil, ""
 	give := func(id string) {
 		r.Run.Given[id] = shared.idOfArchive(archiveName(id))
 		archives = append(archives, archiveName(id))
@@ -64,7 +64,7 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 			give(other.ID)
 			r.Run.Results = r.Run.Results.updatedBy(other.Results)
 			r.Run.Kept = r.Run.Kept.updatedBy(other.Kept)
-			r.replaced = r.replaced.updatedBy(other.Replaced)
+			r.Run.Replaced = r.Run.Replaced.updatedBy(other.Replaced)
 		} else {
 			r.otherOut = other.Out
 		}
@@ -73,7 +73,7 @@ func (r *Record) ChooseSavedOut(checkpoint string) (archives []string, _ error) 
 	if shared.hasOldCopy() {
 		give(oldCopy.ID)
 	}
-	r.hasStartedEmpty, r.othersArchives = len(archives) == 0, archives
+	r.hasStartedEmpty = len(archives) == 0
 	return archives, nil
 }
 
@@ -129,11 +129,15 @@ func (r *Record) DropOut(checkpoint string) error {
 // left of their files then counts as written by this run, which may fail again before it writes any.
 func (r *Record) takeOver(shared Shared) (runs []savedRun) {
 	for _, earlier := range shared.unfinished() {
+		if earlier.ID == r.Run.ID { // other runs add to its stored record, which the caller is about to replace
+			r.Run.Replaced = earlier.Replaced.updatedBy(r.Run.Replaced)
+		}
 		if r.Run.hasAllOf(earlier, shared) && r.Run.continues(earlier.Run, shared.checkpoint) {
 			runs = append(runs, earlier)
 			earlier.Written.Forget(earlier.Written.Changed(shared.checkpoint))
 			r.Run.Written = earlier.Written.updatedBy(r.Run.Written)
 			r.Run.WrittenOut = earlier.WrittenOut.updatedBy(r.Run.WrittenOut)
+			r.Run.Replaced = earlier.Replaced.updatedBy(r.Run.Replaced)
 		}
 	}
 	// The old copy's --out is unknown. It is outdated with its checkpoint, which an evaluation doesn't change.
@@ -191,7 +195,7 @@ func (r *Record) MayHaveNewerResults() bool {
 // replacedResults returns the entries of the run's first /out that a finished run may have replaced. Any other newer file in
 // --out may be part of a save whose checkpoint has never arrived, and the run would repeat its work on top of it (rule R1).
 func (r *Record) replacedResults() Inventory {
-	return r.Run.Results.Only(append(r.Run.Kept.Names(), r.replaced.Names()...))
+	return r.Run.Results.Only(append(r.Run.Kept.Names(), r.Run.Replaced.Names()...))
 }
 
 // ContestedResults returns the entries of the run's first /out that others may have replaced in dir, which is its --out.
