@@ -2,6 +2,7 @@ package batch
 
 import (
 	"context"
+	"errors"
 	"runtime"
 	"strings"
 	"testing"
@@ -13,13 +14,16 @@ import (
 	"github.com/joulecloud/joule/internal/testkit"
 )
 
-// refuseHardLinks gives the calling goroutine the error that FAT and exFAT give. The filter ends with its thread.
-func refuseHardLinks(t *testing.T) {
+// refuseHardLinks gives the calling goroutine the error that FAT and exFAT give.
+func refuseHardLinks(t *testing.T) { failSyscall(t, unix.SYS_LINKAT, unix.EPERM) }
+
+// failSyscall makes a system call fail for the calling goroutine. The filter ends with its thread.
+func failSyscall(t *testing.T, number uint32, result unix.Errno) {
 	runtime.LockOSThread()
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS},
-		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_LINKAT, Jf: 1},
-		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(unix.EPERM)},
+		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: number, Jf: 1},
+		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ERRNO | uint32(result)},
 		{Code: unix.BPF_RET | unix.BPF_K, K: unix.SECCOMP_RET_ALLOW},
 	}
 	program := unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}
@@ -27,6 +31,14 @@ func refuseHardLinks(t *testing.T) {
 	_, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(&program)))
 	if errno != 0 {
 		t.Fatal(errno)
+	}
+}
+
+func TestR3_AnArchiveIsStoredOnlyOnceItIsOnDisk(t *testing.T) {
+	file := t.TempDir() + "/archive"
+	failSyscall(t, unix.SYS_FSYNC, unix.EIO)
+	if err := localdirs.WriteArchive(file, strings.NewReader("results")); !errors.Is(err, unix.EIO) {
+		t.Errorf("got %v, want the disk's error", err)
 	}
 }
 

@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -142,6 +144,28 @@ func TestR6_ADetachedRunsCheckpointReplacesNoNewerOne(t *testing.T) {
 		s.wait(t, deps)
 		wantFiles(t, want)
 	}
+}
+
+// Release 0.6 has submitted the run, so its first fetch gives it an ID.
+func TestR1_WaitFinishesTheKilledFirstFetchOfAnOldRun(t *testing.T) {
+	s := serveSnapshot(t)
+	s.isDetached, s.savedAt = true, time.Now()
+	deps := command.Deps{CacheDir: t.TempDir()}
+	recordFile := deps.CacheDir + "/results/run.1.results"
+	testkit.NoError(t, os.Mkdir(deps.CacheDir+"/results", 0o700), os.WriteFile(recordFile, []byte(`{"Out": "o", "Checkpoint": "c"}`), 0o600))
+	var duringFetch atomic.Pointer[[]byte]
+	s.mux.HandleFunc("GET /manifest", func(w http.ResponseWriter, _ *http.Request) {
+		duringFetch.Store(new(testkit.Must(os.ReadFile(recordFile))))
+		_, _ = w.Write(s.manifest)
+	})
+	s.wait(t, deps)
+
+	// A killed client leaves its marker, and the record as it was during the fetch.
+	var fetched struct{ Local localdirs.Record }
+	testkit.NoError(t, json.Unmarshal(testkit.Must(os.ReadFile(recordFile)), &fetched))
+	testkit.NoError(t, fetched.Local.Marker("c").Set(), os.Remove("c/step"), os.WriteFile(recordFile, *duringFetch.Load(), 0o600))
+	s.wait(t, deps)
+	wantFiles(t, "c/step o/result")
 }
 
 func TestR6_AnEditedResultIsTheUsers(t *testing.T) {
